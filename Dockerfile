@@ -20,7 +20,7 @@ ENV PATH=/opt/walrusmq/bin:$PATH HOME=/data PYTHONDONTWRITEBYTECODE=1
 # This brings the defaults in walrusmq/kafka_images/settings/image.py: data in /data, clients on 9092, pages on 9094.
 ENV WALRUS_IN_IMAGE=true
 # A new volume gets the rights of its folder here. Services that were written for Kafka may run as any user.
-RUN install -d -o 10001 -g 10001 /data && install -d -m 1777 -o 10001 -g 10001 \
+RUN install -d -m 1777 -o 10001 -g 10001 /data /kafka \
     /var/lib/kafka /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs \
     /var/lib/redpanda /var/lib/redpanda/data
 # What their start scripts and health checks call, at the paths of Apache's, Bitnami's, Confluent's and Redpanda's images.

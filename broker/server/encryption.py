@@ -120,7 +120,7 @@ class Encryption:
         followed = self._settings.protection.certificates_for_http
         if followed is None:
             return self._load("", "SSL", "none")
-        return self._load("", "SSL", "requested", trusted=self.for_clients[followed].options.ca)
+        return self._load("", "SSL", "requested", trusts_like=followed)
 
     def _refuse_useless_gateway(self) -> None:
         """Raise SettingError if the listener that the gateway forwards to would reject the gateway's certificate."""
@@ -147,7 +147,7 @@ class Encryption:
         client_auth: str | None = None,
         *,
         is_for_nodes: bool = False,
-        trusted: str | None = None,
+        trusts_like: str | None = None,
     ) -> Credentials:
         from walrusmq.runtime.tls.credentials import BadCredentials, Credentials, TlsOptions
 
@@ -155,7 +155,8 @@ class Encryption:
         certificate = tls_setting(settings, listener, protocol, "ssl.certificate.location")
         key = tls_setting(settings, listener, protocol, "ssl.key.location")
         password = tls_setting(settings, listener, protocol, "ssl.key.password")
-        ca = tls_setting(settings, listener, protocol, "ssl.ca.location")
+        ca = tls_setting(settings, trusts_like or listener, protocol, "ssl.ca.location")
+        ca_password = tls_setting(settings, trusts_like or listener, protocol, "ssl.ca.password")
         asked = tls_setting(settings, listener, protocol, "ssl.client.auth")
 
         enabled = settings.ssl_enabled_protocols.strip().lower()
@@ -168,7 +169,8 @@ class Encryption:
             certificate=certificate,
             key=key,
             key_password=password and password.text,
-            ca=trusted or ca,
+            ca=ca,
+            ca_password=ca_password and ca_password.text,
             client_auth=client_auth or asked,
             versions=versions,
             is_for_nodes=is_for_nodes,

@@ -285,20 +285,23 @@ class TlsSettings:
     ssl_certificate_location: str | None = ours(
         PathText("a file"),
         None,
-        "A PEM file with this node's certificate, followed by any intermediate ones. The TLS files are read again "
-        "when they change. Unset: no port can use TLS.",
+        "A PEM file with this node's certificate, followed by any intermediate ones, or a PKCS #12 keystore. The TLS "
+        "files are read again when they change. Unset: no port can use TLS.",
     )
     ssl_key_location: str | None = ours(
         PathText("a file"), None, "A PEM file with the certificate's key. Unset: the certificate's file has it."
     )
     ssl_key_password: HiddenText | None = kafkas(
-        SecretText(0), None, "The password of the key. Set it in the environment or in a file. Unset: it has none."
+        SecretText(0),
+        None,
+        "The password of the key or keystore. Set it in the environment or in a file. Unset: it has none.",
     )
     ssl_ca_location: str | None = ours(
         PathText("a file"),
         None,
-        "A PEM file with the CAs that sign the certificates of clients and of other nodes. Unset: none is trusted.",
+        "A PEM file or PKCS #12 truststore with the CAs of clients and of other nodes. Unset: none is trusted.",
     )
+    ssl_ca_password: HiddenText | None = ours(SecretText(0), None, "The truststore's password. Unset: it has none.")
     ssl_client_auth: Literal["none", "requested", "required"] = kafkas(
         Choice("none", "requested", "required"), "none", "Whether clients of SSL listeners send a certificate."
     )

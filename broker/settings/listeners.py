@@ -24,11 +24,11 @@ PROTOCOL_MAP = "listener.security.protocol.map"
 READ_AT_START = (PROTOCOL_MAP, "ssl.client.auth", "ssl.enabled.protocols", "ssl.key.password")
 #: The settings that one listener can override, as ``listener.name.NAME.SETTING``.
 OVERRIDE = re.compile(
-    r"listener\.name\.([\w.-]{1,100})\.(ssl\.(?:(?:certificate|key|ca)\.location|key\.password|client\.auth))"
+    r"listener\.name\.([\w.-]{1,100})\.(ssl\.(?:(?:certificate|key|ca)\.location|(?:key|ca)\.password|client\.auth))"
 )
 #: A gateway that inherits a listener's protocol also inherits these settings. Otherwise clients could use the gateway
 #: to avoid the check of their certificates.
-WHO_GETS_IN = ("ssl.client.auth", "ssl.ca.location")
+WHO_GETS_IN = ("ssl.client.auth", "ssl.ca.location", "ssl.ca.password")
 #: In an advertised address, an empty host and port 0 stand for those at which the listener is reached.
 UNKNOWN = Address("", 0)
 

@@ -172,19 +172,13 @@ _ACCEPTED: dict[ValueType, str] = {
     """,
 }
 
-_CONVERT = (
-    "TLS takes PEM files in {}. Convert a store with `keytool -importkeystore -srckeystore FILE -destkeystore "
-    "store.p12 -deststoretype PKCS12 && openssl pkcs12 -in store.p12 {}`"
-)
-KEYSTORE_ADVICE = _CONVERT.format("ssl.certificate.location", "-nodes -out node.pem")
-TRUSTSTORE_ADVICE = _CONVERT.format("ssl.ca.location", "-nokeys -out ca.pem")
 #: Settings that must keep their default, with the reason. Any other value asks for behaviour that we don't provide.
 _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
     (OWN_USERS, AnyText(ConfigType.CLASS), "sasl.server.callback.handler.class"),
     (OWN_USERS, AnyText(ConfigType.PASSWORD), "sasl.jaas.config*"),
     ("there are no delegation tokens", AnyText(ConfigType.PASSWORD), "delegation.token.secret.key"),
-    (KEYSTORE_ADVICE, AnyText(ConfigType.STRING), "ssl.keystore.location*"),
-    (TRUSTSTORE_ADVICE, AnyText(ConfigType.STRING), "ssl.truststore.location*"),
+    ("use ssl.certificate.location and ssl.key.password", AnyText(ConfigType.STRING), "ssl.keystore.location*"),
+    ("use ssl.ca.location and ssl.ca.password", AnyText(ConfigType.STRING), "ssl.truststore.location*"),
     (
         "TLS takes PEM files: see ssl.certificate.location, ssl.key.location and ssl.ca.location",
         AnyText(ConfigType.PASSWORD),

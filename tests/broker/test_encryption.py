@@ -64,7 +64,7 @@ async def test_bad_files_stop_the_start_with_the_cause_and_the_cure(tmp_path, ma
         ({certificate: written("indented", pem.replace(b"\n", b"\n  "))}, r"indented \(.* a line of its own"),
         ({"ssl.key.location": written("joined", key.replace(b"\n", b" "))}, r"joined \(.* a line of its own"),
         ({certificate: written("a b.jks", b"\xfe\xed\xfe\xed\0")}, "keytool -importkeystore -srckeystore '.*a b.jks'"),
-        ({certificate: written("a.p12", store)}, "openssl pkcs12 -in .*a.p12 -nodes -out node.pem"),
+        ({certificate: written("a.p12", store)}, "has its own key: remove ssl.key.location"),
         ({certificate: written("a.der", ssl.PEM_cert_to_DER_cert(pem.decode()))}, "openssl x509 -inform DER"),
         ({"ssl.key.location": made.clients["alice"].key}, "doesn't match"),
         ({"ssl.key.location": written("half.key", key[:100])}, "cut off"),

@@ -62,7 +62,7 @@ def test_a_protection_that_only_an_unread_variable_has_stops_the_start(tmp_path:
     name, text = line.split("=")
     variable = {"KAFKA_" + name.upper().replace(".", "_"): text}
     (file := tmp_path / "kafka.conf").write_text("num.partitions=2")
-    with pytest.raises(SettingError, match=f"{next(iter(variable))} would be ignored"):
+    with pytest.raises(SettingError, match=f"{next(iter(variable))} asks for"):
         started(str(file), **variable)
     file.write_text(line if name == "listeners" else f"listeners=SSL://:1\n{line}")
     assert started(str(file), **variable).protection.is_on
@@ -70,11 +70,11 @@ def test_a_protection_that_only_an_unread_variable_has_stops_the_start(tmp_path:
 
 def test_lines_that_are_added_to_a_sample_win_over_the_variables(sample: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image, "KAFKA_FILES", (str(sample),))
-    assert image.mounted_file() is None
+    assert image.mounted_files({}) == []
     with sample.open("a") as file:
         file.write("listeners=SASL_PLAINTEXT://:2\n")
     settings = started(str(sample), KAFKA_LISTENERS="PLAINTEXT://:1", KAFKA_NUM_PARTITIONS="3")
-    assert (settings.has_logins, settings.num_partitions, image.mounted_file()) == (True, 3, str(sample))
+    assert (settings.has_logins, settings.num_partitions, image.mounted_files({})) == (True, 3, [str(sample)])
 
 
 def test_an_edit_that_looks_for_kafkas_lines_stops_the_start(sample: Path) -> None:
@@ -241,7 +241,14 @@ def test_the_advertised_host_of_older_images_applies_to_the_plaintext_listener()
 
 def test_misspelt_listeners_stop_the_start_only_if_they_keep_clients_out() -> None:
     assert load(KAFKA_LISTNERS="IN://kafka:1,OUT://0.0.0.0:2").client_listeners
-    for closed in ("IN://kafka:1", "IN://kafka:1,CONTROLLER://:2", "SSL://:1,OUT://:2", "IN://localhost:1,OUT://:2"):
+    for closed in (
+        "IN://kafka:1",
+        "IN://kafka:1,CONTROLLER://:2",
+        "SSL://:1,OUT://:2",
+        "IN://localhost:1,OUT://:2",
+        "IN://[::1]:1",
+        "IN://::1:1",
+    ):
         with pytest.raises(SettingError, match="let more clients in"):
             load(KAFKA_LISTNERS=closed)
 

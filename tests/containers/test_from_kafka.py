@@ -6,12 +6,14 @@ import re
 import subprocess
 import uuid
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import docker
 import pytest
 from confluent_kafka.admin import AdminClient
 from docker.errors import ContainerError
+from docker.models.containers import Container
 from support.clients.confluent import consume, produce
 from support.clients.samples import Sample
 from support.external import isolation
@@ -194,3 +196,34 @@ def test_a_volume_with_kafkas_data_is_refused_and_left_as_it_is(image: str, engi
         assert engine.containers.run(image, entrypoint="ls -A /var/lib/kafka/data", **options) == b"meta.properties\n"
     finally:
         volume.remove()
+
+
+def test_records_beside_the_volume_are_moved_by_the_command_that_the_refusal_gives(
+    image: str, engine: docker.DockerClient, tmp_path: Path
+) -> None:
+    with ExitStack() as stack:
+        volume = engine.volumes.create(f"walrusmq-{uuid.uuid4().hex}")
+        stack.callback(volume.remove)
+        volumes = [f"{volume.name}:/kafka"]
+
+        def start(**options: object) -> Container:
+            node = engine.containers.run(image, detach=True, user="1000", **options)
+            stack.callback(node.remove, force=True, v=True)
+            until(lambda: node.reload() or node.status == "exited" or b" ready on " in node.logs())
+            return node
+
+        first = start()
+        run(first, "walrusmq", "produce", "orders", "tea")
+        first.stop()
+
+        refused = start(volumes=volumes, volumes_from=[first.id])  # Compose passes the unnamed volume on like this
+        (command,) = re.findall("`(docker cp .*)`", refused.logs().decode())
+        subprocess.run(["sh", "-c", command.replace("CONTAINER", refused.id)], cwd=tmp_path, check=True)
+
+        assert run(start(volumes=volumes), "walrusmq", "consume", "orders") == "tea\n"
+
+
+def test_a_private_folder_of_settings_stops_the_start(image: str, engine: docker.DockerClient, tmp_path: Path) -> None:
+    tmp_path.chmod(0o700)
+    with pytest.raises(ContainerError, match="Permission denied"):
+        engine.containers.run(image, "config", volumes=[f"{tmp_path}:/mnt/shared/config"], remove=True)

@@ -1,6 +1,7 @@
 """Set-ups that were written for Kafka: properties files, and the variables of its images."""
 
 import logging
+import re
 import time
 from pathlib import Path
 
@@ -34,6 +35,7 @@ def root(tmp_path, monkeypatch):
     monkeypatch.setattr(image, "KAFKA_FILES", (f"{tmp_path}/mounted.properties",))
     monkeypatch.setattr(image, "MOUNTS", f"{tmp_path}/mounts")
     monkeypatch.setattr(protection, "BITNAMI_FOLDERS", (str(tmp_path),))
+    monkeypatch.setattr(zookeeper, "_exists", lambda _: False)
     mount(tmp_path, "data")
     return tmp_path
 
@@ -154,9 +156,12 @@ def numbered(host, broker_id, **more):
     ],
 )
 def test_only_an_open_broker_with_its_id_in_its_name_looks_for_others(
-    host, broker_id, more, join, internal_host, monkeypatch
+    host,
+    broker_id,
+    more,
+    join,
+    internal_host,
 ):
-    monkeypatch.setattr(zookeeper, "_exists", lambda _: False)
     settings = numbered(host, broker_id, **more)
     assert (settings.text("join"), settings.internal_listen.host) == (join, internal_host)
 
@@ -175,10 +180,32 @@ def test_only_brokers_with_the_same_zookeeper_share_a_secret(monkeypatch):
     assert secret(2, "zk1:2181,zk2:2181/mirror") != first
 
 
-def test_no_cluster_forms_beside_a_broker_0_that_runs_alone(monkeypatch):
-    monkeypatch.setattr(zookeeper, "_exists", lambda host: host == "kafka0")
+@pytest.mark.parametrize("more", [{}, {"KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}])
+@pytest.mark.parametrize(
+    ("host", "broker_id", "running"),
+    [
+        ("kafka2", 2, "kafka0"),
+        ("kafka1", 1, "kafka0"),
+        ("kafka0", 0, "kafka1"),
+        ("kafka2", 1, "kafka1"),
+        ("kafka2", -1, "kafka1"),
+        ("kafka-1.brokers", 1, "kafka-0.brokers"),
+    ],
+)
+def test_no_cluster_forms_beside_a_broker_that_runs_alone(host, broker_id, running, more, monkeypatch):
+    monkeypatch.setattr(zookeeper, "_exists", lambda name: name == running)
     with pytest.raises(SettingError, match="WALRUS_JOIN=OTHER:9500"):
-        numbered("kafka2", 2)
+        numbered(host, broker_id, **more)
+
+
+def test_the_advice_on_separate_controllers_works_when_followed():
+    broker = service("three") | {"KAFKA_PROCESS_ROLES": "broker", "KAFKA_NODE_ID": "4"}
+    with pytest.raises(SettingError) as refusal:
+        in_image(broker)
+
+    advised = dict(re.findall(r"(WALRUS_\w+)=([\w.:]*\w)", str(refusal.value)))
+    settings = in_image(broker | advised, WALRUS_CLUSTER_SECRET="s" * 20)
+    assert (str(settings.internal_listen), settings.text("join").lower()) == ("0.0.0.0:9500", "other:9500")
 
 
 def test_segments_that_only_kafka_3_allowed_are_raised_to_the_minimum():
@@ -218,8 +245,7 @@ def test_a_node_that_cannot_find_the_others_does_not_start_alone(file, changes, 
         (service("three") | {"KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}, "SECRET"),
         ({"KAFKA_AUTHORIZER_CLASS_NAME": "com.example.Rules"}, "written in Java"),
         ({"KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME": "com.example.Policy"}, "written in Java"),
-        (TLS | {"KAFKA_SSL_KEYSTORE_FILENAME": "broker.jks"}, "KAFKA_SSL_KEYSTORE_FILENAME names a Java keystore"),
-        (TLS | {"KAFKA_SSL_CLIENT_AUTH": "required", "KAFKA_SSL_TRUSTSTORE_LOCATION": "a.jks"}, "Java truststore"),
+        (TLS | {"KAFKA_SSL_CERTIFICATE_LOCATION": "a.pem"}, "set WALRUS_SSL_CERTIFICATE_LOCATION"),
         (TLS | {"KAFKA_LISTENER_NAME_SSL_SSL_ENABLED_PROTOCOLS": "TLSv1.3"}, "decides who gets in"),
         (TLS | {"KAFKA_PRINCIPAL_BUILDER_CLASS": "com.example.Names"}, "Java class"),
         (SASL | {JAAS: "com.example.LdapLoginModule required;"}, "login module"),
@@ -229,10 +255,10 @@ def test_a_node_that_cannot_find_the_others_does_not_start_alone(file, changes, 
         (SASL | {"KAFKA_OPTS": "-Djava.security.auth.login.config=/none.conf"}, "can't read the JAAS file"),
         (SASL | {"KAFKA_CLIENT_USERS": "a,b", "KAFKA_CLIENT_PASSWORDS": "hunter2"}, "one password"),
         (TWO | {"KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG": f'{PLAIN} user_a="hunter2";'}, "different users"),
-        ({"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT"}, "no listener has them"),
-        ({"KAFKA_CFG_ADVERTISED_LISTENERS": "SASL_SSL://:9092"}, "no listener has them"),
-        ({"KAFKA_SECURITY_INTER_BROKER_PROTOCOL": "SASL_PLAINTEXT"}, "no listener has them"),
-        ({"KAFKA_CLIENT_USERS": "a", "KAFKA_CLIENT_PASSWORDS": "hunter2"}, "no listener has them"),
+        ({"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT"}, "no listener has that"),
+        ({"KAFKA_CFG_ADVERTISED_LISTENERS": "SASL_SSL://:9092"}, "no listener has that"),
+        ({"KAFKA_SECURITY_INTER_BROKER_PROTOCOL": "SASL_PLAINTEXT"}, "no listener has that"),
+        ({"KAFKA_CLIENT_USERS": "a", "KAFKA_CLIENT_PASSWORDS": "hunter2"}, "no listener has that"),
         ({"KAFKA_LISTENERS": "SASL_SSL://a:hunter2@localhost:9092"}, "must be NAME://host:port"),
         ({"KAFKA_SSL_KEY_PASSWORD: hunter2": ""}, "'KAFKA_SSL_KEY_PASSWORD' has no = right after"),
         (TLS | {"KAFKA_SSL_KEY_CREDENTIALS": "hunter2"}, "can't read the file that KAFKA_SSL_KEY_CREDENTIALS names"),
@@ -270,7 +296,7 @@ def test_a_listener_keeps_its_protection_however_it_is_given(listeners, asking):
     )
     (only,) = settings.client_listeners
     assert (only.protocol, str(only.advertised), settings.http_listen.host) == ("SSL", "localhost:1", "127.0.0.1")
-    assert [tls_setting(settings, only.name, "SSL", name) for name in WHO_GETS_IN] == ["required", "/few.pem"]
+    assert [tls_setting(settings, only.name, "SSL", name) for name in WHO_GETS_IN] == ["required", "/few.pem", None]
 
 
 def test_our_own_node_id_decides_which_controller_a_node_is():
@@ -356,10 +382,11 @@ async def test_a_listed_user_logs_in_with_the_password_that_is_listed_now(caplog
         (["bitnami"], None, None, "bitnami/kafka/data"),
         (["bitnami/kafka/config"], None, None, "data"),
         (["logs"], "logs/one", None, "logs/one"),
-        ([], "logs", None, "logs"),
+        ([], "logs", None, "data"),
         (["kafka/data"], "logs", None, "kafka/data"),
         (["kafka"], "kafka", None, "kafka/data"),
-        (["logs"], "logs", "data", "data"),
+        (["logs"], "elsewhere", "data", "data"),
+        (["logs", "kafka"], "logs", "kafka/data", "kafka/data"),
     ],
 )
 @pytest.mark.parametrize("variable", ["KAFKA_LOG_DIRS", "WALRUS_LOG_DIRS"])
@@ -369,7 +396,42 @@ def test_the_data_lands_on_the_users_volume_or_stays_where_it_is(root, mounts, a
         write_file(root / used / "node.json", "{}")
     variables = {variable: f"{root}/{asked}"} if asked else {}
     assert in_image(variables).data_dir == f"{root}/{expected}"
-    assert in_image(variables, WALRUS_DATA_DIR="/mine").data_dir == "/mine"
+    assert in_image(variables, WALRUS_DATA_DIR=f"{root}/data/mine").data_dir == f"{root}/data/mine"
+
+
+def test_a_volume_is_used_whichever_source_names_it(root):
+    mount(root, "data", "logs")
+    assert in_image(KAFKA_LOG_DIRS=f"/nowhere,{root}/logs").data_dir == f"{root}/logs"
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs", KAFKA_CFG_LOG_DIRS="/nowhere").data_dir == f"{root}/logs"
+
+
+@pytest.mark.parametrize("used", ["data", "logs"])
+def test_data_beside_the_volume_stops_the_start_until_it_is_moved(root, used):
+    mount(root, "data", "kafka")
+    write_file(root / used / "node.json", "{}")
+    with pytest.raises(SettingError, match=f"docker cp .*/{used}/.*/kafka/data"):
+        in_image(KAFKA_LOG_DIRS=f"{root}/logs")
+
+    write_file(root / "kafka" / "data" / "node.json", "{}")
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/kafka/data"
+
+
+def test_a_named_volume_wins_over_an_unnamed_one_and_is_never_passed_by_in_silence(root):
+    def mount_volumes(**names):
+        lines = [f"1 1 0:1 /volumes/{name}/_data {root}/{at} rw - ext4 /dev/sda rw\n" for at, name in names.items()]
+        (root / "mounts").write_text("".join(lines))
+
+    mount_volumes(data="f" * 64, other="records")
+    assert "are lost with this container" in said(in_image())
+
+    mount_volumes(data="records", kafka="f" * 64)
+    assert in_image().data_dir == f"{root}/data"
+    with pytest.raises(SettingError, match="which is lost with this container"):
+        in_image(WALRUS_DATA_DIR="/mine")
+
+    mount_volumes(data="records", kafka="more")
+    write_file(root / "data" / "node.json", "{}")
+    assert in_image().data_dir == f"{root}/data"
 
 
 def test_a_folder_from_an_image_that_ignored_the_variables_keeps_its_ids(root):

@@ -80,10 +80,10 @@ def test_variables_count_without_a_command_and_lose_to_flags_and_to_ours():
     assert str(started("--advertise-kafka-addr b:1", WALRUS_ADVERTISED_LISTENER="c:1").advertised_listener) == "c:1"
 
 
-def test_redpandas_variables_do_not_replace_a_set_up_for_kafka():
+def test_redpandas_variables_count_beside_a_set_up_for_kafka():
     variables = {"WALRUS_IN_IMAGE": "true", "REDPANDA_SEEDS": "a:1", "KAFKA_LISTENERS": "SASL_PLAINTEXT://:1"}
-    settings = Settings.load({}, variables)
-    assert (settings.has_logins, settings.join) == (True, None)
+    settings = Settings.load({}, variables | {"WALRUS_CLUSTER_SECRET": "s" * 20})
+    assert (settings.has_logins, settings.text("join"), settings.schema_registry) == (True, "a:1", False)
 
 
 def test_a_listener_of_our_own_keeps_its_protocol():

@@ -42,7 +42,7 @@ def test_an_ignored_setting_is_accepted_and_validated(name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [
-        ("ssl.keystore.location", "/etc/keys", "must be left out .*PEM files.*keytool -importkeystore.*openssl pkcs12"),
+        ("ssl.keystore.location", "/etc/keys", "must be left out .*use ssl.certificate.location"),
         ("authorizer.class.name", "org.example.Authorizer", "use authorizer=standard"),
         ("controller.quorum.voters", "1@a:9093", "the join setting"),
     ],

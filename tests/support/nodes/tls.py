@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import pkcs12
 from support.nodes.embedded import Wire
 
 from walrusmq.certificates import KeyPair
@@ -42,3 +43,14 @@ def trusting(made, pair=None, version=None):
 
 async def tls_wire(address, context):
     return Wire(*await asyncio.open_connection(*address, ssl=context, server_hostname="localhost", limit=1 << 27))
+
+
+def write_store(path, password, *, pair=None, cas=()):
+    """A PKCS #12 store with a key and its certificate, if they are given, and with the certificates of CAs."""
+    key = pair and serialization.load_pem_private_key(pair.key.read_bytes(), None)
+    own = pair and x509.load_pem_x509_certificate(pair.certificate.read_bytes())
+    others = [x509.load_pem_x509_certificate(ca.read_bytes()) for ca in cas]
+
+    lock = serialization.BestAvailableEncryption(password.encode())
+    path.write_bytes(pkcs12.serialize_key_and_certificates(b"own", key, own, others, lock))
+    return str(path)

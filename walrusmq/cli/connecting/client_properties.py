@@ -37,7 +37,8 @@ JAAS_MECHANISMS = {"PlainLoginModule": "PLAIN", "ScramLoginModule": None, "OAuth
 JAAS = "sasl.jaas.config"
 #: Only librdkafka has these properties. librdkafka has no escape sequences, so backslashes in their values are literal.
 VERBATIM = frozenset({"sasl.username", "sasl.password", "sasl.oauthbearer.client.secret"})
-SECRETS = VERBATIM | {"ssl.key.password", JAAS}
+TLS_PASSWORDS = ("ssl.key.password", "ssl.keystore.password", "ssl.truststore.password")
+SECRETS = VERBATIM | {*TLS_PASSWORDS, JAAS}
 KNOWN = frozenset(
     {
         *SYNONYMS.values(),
@@ -48,7 +49,7 @@ KNOWN = frozenset(
         "security.protocol",
         "ssl.endpoint.identification.algorithm",
         "ssl.key.location",
-        "ssl.key.password",
+        *TLS_PASSWORDS,
     }
 )
 #: Unknown properties are ignored, since the file may also configure a producer or a consumer. But a name is reported as

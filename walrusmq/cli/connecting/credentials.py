@@ -44,7 +44,7 @@ def protocol_in(properties: Properties) -> str:
     if named:
         return named
 
-    has_tls = any(name.startswith("ssl.") for name in properties)
+    has_tls = any(name.startswith("ssl.") and not name.endswith("store.password") for name in properties)
     has_login = "sasl.username" in properties or TOKEN_URL in properties
     if has_login:
         return "SASL_SSL" if has_tls else "SASL_PLAINTEXT"
@@ -129,7 +129,11 @@ def tls_context_of(properties: Properties) -> ssl.SSLContext:
     with ExitStack() as temporary:
         try:
             files = {part: _pem_file(properties, part, temporary) for part in ("ca", "certificate", "key")}
-            context = client_context(**files, key_password=properties.get("ssl.key.password") or None)
+            context = client_context(
+                **files,
+                key_password=properties.get("ssl.key.password") or properties.get("ssl.keystore.password") or None,
+                ca_password=properties.get("ssl.truststore.password"),
+            )
         except (BadCredentials, UnreadableText) as error:
             raise Failed(str(error)) from None
     if properties.get("ssl.endpoint.identification.algorithm", "https").lower() in ("", "none"):

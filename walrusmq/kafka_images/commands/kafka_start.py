@@ -158,11 +158,11 @@ def _install_tools() -> None:
 
 
 def _install_samples() -> None:
-    from walrusmq.kafka_images.settings.start_line import SAMPLE
+    from walrusmq.kafka_images.settings.start_line import SAMPLE, SAMPLES_FOLDER
 
     for number, path in enumerate(SAMPLES):
-        _write_file(f"/opt/kafka/samples/{number}", SAMPLE, mode=0o666)
-        os.symlink(f"/opt/kafka/samples/{number}", path)
+        _write_file(f"{SAMPLES_FOLDER}/{number}", SAMPLE, mode=0o666)
+        os.symlink(f"{SAMPLES_FOLDER}/{number}", path)
 
 
 def _write_file(path: str, text: str, *, mode: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping
 from enum import Enum
@@ -75,6 +76,8 @@ class KafkaSetup:
         self.is_bitnami = False
         self.blanks: set[str] = set()
         """The names of the settings that were given with an empty value."""
+        self.asking_for_logins: list[Entry] = []
+        """Redpanda's entries that ask for logins at all ports. They aren't translated."""
         self._outcomes: dict[str, Outcome] = {}
 
     def read_file(self, path: str) -> None:
@@ -185,6 +188,10 @@ class KafkaSetup:
         """
         return SettingError(f"{entry.named} {why}")
 
+    def is_ignored(self, label: str) -> bool:
+        """Whether an entry with this label was given, but is unknown."""
+        return self._outcomes.get(label) is Outcome.UNKNOWN
+
     @property
     def has_unknown(self) -> bool:
         """Whether an ignored entry may be a spelling mistake."""
@@ -238,6 +245,19 @@ def secret_in(path: str, cause: Entry) -> str:
         raise unreadable(f"the file that {cause.label} names", error) from None
 
 
+def is_present(path: str) -> bool:
+    """Whether a file with settings is there. Raises SettingError if that can't be told, as in a private folder."""
+    try:
+        os.lstat(path)
+    except (FileNotFoundError, ValueError):  # no file has a NUL in its name
+        return False
+    except OSError as error:
+        raise unreadable(f"{quote_text(path)}, which may have settings", error) from None
+    return True
+
+
 def unreadable(what: str, error: OSError | UnreadableText) -> SettingError:
     """The error for a file that can't be read. It leaves out the path that an OSError has."""
-    return SettingError(f"can't read {what}: {error.strerror if isinstance(error, OSError) else error}")
+    why = error.strerror if isinstance(error, OSError) else error
+    advice = ". Run the node as its owner: in Compose, with `user:`" if isinstance(error, PermissionError) else ""
+    return SettingError(f"can't read {what}: {why}{advice}")

@@ -6,21 +6,19 @@ data.
 
 from __future__ import annotations
 
-import json
 import os
-import re
+from collections.abc import Mapping
 from pathlib import Path
 
-from walrusmq.broker.data_folder import IDENTITY_NAME, KAFKAS_IDENTITY_NAME
 from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, Settings
 from walrusmq.broker.settings.sources import IMAGE_ORIGIN, Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import LOOPBACK
-from walrusmq.kafka_images.settings.given import Entry, KafkaSetup
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, is_present
 from walrusmq.kafka_images.settings.ports import ports_in
 from walrusmq.kafka_images.settings.start_line import is_untouched
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.saved_text import UnreadableText, read_text
+from walrusmq.runtime.address import Address, is_loopback
+from walrusmq.runtime.saved_text import unquoted
 from walrusmq.runtime.sockets import is_wildcard
 
 DATA_FOLDER = "/data"
@@ -36,6 +34,7 @@ KAFKA_FOLDERS = (
     "/tmp/kraft-combined-logs",
     "/tmp/kafka-logs",
     "/var/lib/redpanda/data",
+    "/kafka/data",
 )
 #: Where Kafka's images look for a mounted file.
 KAFKA_FILES = (
@@ -49,6 +48,8 @@ KAFKA_FILES = (
     "/etc/kafka/kraft/server.properties",
     "/etc/kafka/kafka.properties",
 )
+#: This variable names another folder in which Bitnami's image looks.
+FOLDER_VARIABLE = "KAFKA_MOUNTED_CONF_DIR"
 #: Bitnami's image runs the scripts in this folder.
 SCRIPTS_FOLDER = "/docker-entrypoint-initdb.d"
 ADVERTISED = "advertised.listener"
@@ -57,12 +58,20 @@ MOUNTS = "/proc/self/mountinfo"
 DEFAULT = Entry("", "", IMAGE_ORIGIN, Source.ENVIRONMENT)
 
 
-def mounted_file(besides: str | None = None) -> str | None:
-    """The ``server.properties`` that one of Kafka's images would read."""
-    for path in KAFKA_FILES:
-        if path != besides and os.path.exists(path) and not is_untouched(path):
-            return path
-    return None
+def mounted_files(environ: Mapping[str, str]) -> list[str]:
+    """Each ``server.properties`` that one of Kafka's images would read, the likeliest first. Raises SettingError."""
+    paths = dict.fromkeys((_file_in_named_folder(environ), *KAFKA_FILES))
+    return [path for path in paths if path and is_present(path) and not is_untouched(path)]
+
+
+def is_bitnami_file(path: str, environ: Mapping[str, str]) -> bool:
+    """Whether only Bitnami's image would read one of the `mounted_files`."""
+    return "bitnami" in Path(path).parts or path == _file_in_named_folder(environ)
+
+
+def _file_in_named_folder(environ: Mapping[str, str]) -> str | None:
+    folder = unquoted(environ.get(FOLDER_VARIABLE, ""))
+    return os.path.join(folder, "server.properties") if folder else None
 
 
 def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool) -> dict[str, str]:
@@ -114,6 +123,12 @@ def fitting_addresses(
     if named and (LISTEN in blanks or is_restricted):
         fitting.pop(LISTEN, None)
 
+    # The pages show topics and settings, so they are no easier to reach than the ports for clients.
+    addresses = [settings.gateway_listen, *(listener.address for listener in settings.client_listeners)]
+    is_local = LISTEN not in fitting and all(is_loopback(address.host) for address in addresses if address)
+    if is_local and "http.listen" in fitting and not settings.is_given("http.listen"):
+        fitting["http.listen"] = fitting["http.listen"].replace(ALL_INTERFACES, LOOPBACK)
+
     # Advertise the port that is really open, and only if the user has said nothing about that listener.
     main = settings.client_listeners[0]
     is_replaced = LISTEN in fitting and main.name != LISTEN and main.address.port != CLIENT_PORT
@@ -123,64 +138,3 @@ def fitting_addresses(
         if port and main.advertised is None:
             fitting[ADVERTISED] = f"localhost:{port}"
     return fitting
-
-
-def data_folder(asked: str | None, warnings: list[str]) -> str:
-    """The folder for the data. ``asked`` is what ``log.dirs`` names."""
-    mounts = _mounts()
-    # A mount at /tmp is scratch space for a read-only container, not a volume for data.
-    volumes = [folder for folder in KAFKA_FOLDERS if _is_below(folder, mounts - {"/tmp"})]
-    chosen = asked or next(iter(volumes), DATA_FOLDER)
-
-    if asked is not None and not _has(asked, IDENTITY_NAME) and not _has(asked, KAFKAS_IDENTITY_NAME):
-        if inner := [folder for folder in KAFKA_FOLDERS[:2] if Path(folder).is_relative_to(asked)]:
-            chosen = inner[0]  # the image has created this subfolder, so the requested folder isn't empty
-        elif volumes and not _is_below(asked, mounts):
-            chosen = volumes[0]
-            warnings.append(f"log.dirs names {asked}, which is on no volume: the data is in the volume {chosen}")
-
-    if chosen != DATA_FOLDER and _has(DATA_FOLDER, IDENTITY_NAME) and not _has(chosen, IDENTITY_NAME):
-        warnings.append(f"the data stays in {DATA_FOLDER}, where it is already: to use {chosen}, move it there")
-        return DATA_FOLDER
-    return chosen
-
-
-def keep_stored_ids(setup: KafkaSetup, folder: str) -> None:
-    """Prefer the node id and cluster id that the default data folder already has.
-
-    Our earlier images ignored Kafka's variables, so the stored ids may differ from the configured ones.
-    """
-    try:
-        stored = json.loads(read_text(os.path.join(folder, IDENTITY_NAME))) if folder == DATA_FOLDER else None
-    except (OSError, ValueError):  # the folder is new, or the node will say what is wrong with it
-        return
-
-    for name, key in (("node.id", "node_id"), ("broker.id", "node_id"), ("cluster.id", "cluster_id")):
-        if isinstance(stored, dict) and setup.text(name) != str(stored.get(key)):
-            setup.drop(name)
-
-
-def _mounts() -> set[str]:
-    """List the mount points. `os.path.ismount` alone misses a volume on the same device as the container."""
-    try:
-        lines = read_text(MOUNTS).splitlines()
-    except (OSError, UnreadableText):
-        candidates = {str(path) for folder in KAFKA_FOLDERS for path in _upwards(folder)}
-        return {path for path in candidates if os.path.ismount(path)} - {"/"}
-
-    # The fifth field is the mount point, with octal escapes.
-    points = (line.split(" ")[4] for line in lines)
-    return {re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), point) for point in points} - {"/"}
-
-
-def _upwards(folder: str) -> list[Path]:
-    path = Path(os.path.abspath(folder))
-    return [path, *path.parents]
-
-
-def _is_below(folder: str, mounts: set[str]) -> bool:
-    return any(str(path) in mounts for path in _upwards(folder))
-
-
-def _has(folder: str, name: str) -> bool:
-    return os.path.exists(os.path.join(folder, name))

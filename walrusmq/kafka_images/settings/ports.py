@@ -35,17 +35,11 @@ def ports_in(setup: KafkaSetup, setting: str = "listeners") -> list[Port]:
     for_controllers = re.findall(r"[\w-]+", setup.in_force("controller.listener.names").upper())
 
     ports = []
-    for given, address in _parsed(setup.in_force(setting)):
+    for given, address in parse_listeners(setup.in_force(setting)):
         is_url_scheme = given.lower() in PLAIN_SCHEMES and given not in protocols
         name = PLAINTEXT if is_url_scheme else given
         ports.append(Port(name, address, protocols.get(name, name), is_for_controllers=name in for_controllers))
     return ports
-
-
-def has_protected_port(setup: KafkaSetup) -> bool:
-    """Whether a listener or the gateway has TLS or logins."""
-    gateway_protocol = setup.in_force("gateway.security.protocol").upper()
-    return gateway_protocol not in ("", PLAINTEXT) or any(port.is_protected for port in ports_in(setup))
 
 
 def protocols_in(setup: KafkaSetup) -> dict[str, str]:
@@ -84,7 +78,7 @@ def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> set[Address]:
     kept = []
     filled_in = set()
     for word in setup.text("advertised.listeners").replace(",", " ").split():
-        parsed = _parsed(word)
+        parsed = parse_listeners(word)
         if host is None or not parsed or parsed[0].address.host != ALL_INTERFACES:
             kept.append(word)
         else:
@@ -98,7 +92,7 @@ def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> set[Address]:
     return filled_in
 
 
-def _parsed(text: str) -> tuple[NamedAddress, ...]:
+def parse_listeners(text: str) -> tuple[NamedAddress, ...]:
     """Parse listeners exactly as the setting does. A listener that was missed here would start unprotected."""
     try:
         return _LISTENERS.parse(plain_text("listeners", _LISTENERS, text))

@@ -14,11 +14,10 @@ from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechani
 from walrusmq.broker.settings.protection import maps_to_protection
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, quote_text
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
-from walrusmq.broker.settings.value_types import PROTOCOLS
-from walrusmq.broker.settings.without_effect import KEYSTORE_ADVICE, TRUSTSTORE_ADVICE
 from walrusmq.kafka_images.settings import jaas
-from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, secret_in, unreadable
-from walrusmq.kafka_images.settings.ports import Port, ports_in
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, is_present, secret_in, unreadable
+from walrusmq.kafka_images.settings.ports import Port, parse_listeners, ports_in
+from walrusmq.runtime.address import is_ip_address, is_loopback
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
 #: Where the images of Apache and Confluent look for the files that ``*_FILENAME`` and ``*_CREDENTIALS`` name.
@@ -28,19 +27,15 @@ BITNAMI_FOLDERS = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
 MAX_USERS = 200
 CLIENT_AUTH = "ssl.client.auth"
 BETWEEN_NODES = "security.inter.broker.protocol"
-#: If one of these native settings is given, `BETWEEN_NODES` is the protocol of our internal port. In Kafka, it selects
-#: one of the listeners.
-OWN_PORTS = ("listen", "internal.listen", "join")
 LOGIN_MODULES = ("PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule")
 #: The mechanisms whose JAAS options list no users.
 WITHOUT_USERS = ("scram.sha.256", "scram.sha.512", "oauthbearer", "gssapi")
-#: For Java's keystore and truststore: our corresponding setting, and advice on converting the file to PEM.
+#: For Java's keystore and truststore: our settings for the file and for its password.
 STORES = {
-    "keystore": ("ssl.certificate.location", KEYSTORE_ADVICE),
-    "truststore": ("ssl.ca.location", TRUSTSTORE_ADVICE),
+    "keystore": ("ssl.certificate.location", "ssl.key.password"),
+    "truststore": ("ssl.ca.location", "ssl.ca.password"),
 }
 
-_ABOUT_LISTENERS = re.compile(r"listener|ssl\.|sasl\.|tls\.|client\.(?:users|passwords)")
 #: The per-listener overrides that can be ignored without weakening security.
 _HARMLESS = re.compile(
     r"(?:(?!ssl\.|sasl\.|reauth|principal).)*|ssl\.(?:endpoint\..*|(?:key|trust)store\.(?:password|type))"
@@ -56,7 +51,7 @@ _GETS_TOKENS = re.compile(
 )
 
 _ANY = re.compile(r"\S")
-_CLOSED = re.compile(r"(?i)SSL|SASL|://(?!:|0\.0\.0\.0:)")
+_CLOSED = re.compile(r"(?i)SSL|SASL|://(?!:[0-9]|0\.0\.0\.0:)")
 #: Settings that restrict access, each with a pattern that matches its restrictive values.
 RESTRICTING = {
     "listeners": _CLOSED,
@@ -89,44 +84,6 @@ class Section(NamedTuple):
     modules: list[jaas.Module]
 
 
-def asks_for_security(setup: KafkaSetup) -> bool:
-    """Whether the set-up has an authorizer, or has settings for listeners while a listener has TLS or logins.
-
-    The result is only used to choose safe defaults. `protection_of` decides whether the node is protected.
-    """
-    if "authorizer.class.name" in setup.entries or "authorizer" in setup.entries:
-        return True
-    return any(map(_ABOUT_LISTENERS.search, setup.entries)) and any(port.is_protected for port in ports_in(setup))
-
-
-def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
-    """Raise SettingError if the settings imply security, but ``listeners`` is missing.
-
-    The node would otherwise open a single unprotected port.
-    """
-    if setup.has("listeners"):
-        return
-
-    asks = {
-        PROTOCOL_MAP: maps_to_protection(setup.in_force(PROTOCOL_MAP)),
-        "advertised.listeners": any(port.is_protected for port in ports_in(setup, "advertised.listeners")),
-        BETWEEN_NODES: setup.text(BETWEEN_NODES).upper() != PLAINTEXT and not any(map(setup.has, OWN_PORTS)),
-        "inter.broker.listener.name": setup.text("inter.broker.listener.name").upper() in PROTOCOLS[1:],
-        "client.users": True,
-        "client.passwords": True,
-        "opts": "java.security.auth.login.config" in setup.text("opts") and setup.has(MECHANISMS),
-    }
-    asks |= {name: True for name in setup.entries if re.fullmatch(r"listener\.name\..+\.sasl\.jaas\.config", name)}
-    asks |= {name: setup.text(name).lower() == "required" for name in setup.entries if name.endswith(".client.auth")}
-
-    # The user has chosen a plaintext port, and ssl.client.auth may be meant as our native setting.
-    if setup.has("listen"):
-        asks.pop("ssl.client.auth", None)
-
-    if asking := [setup.entries[name] for name, does in asks.items() if does and name in setup.entries]:
-        raise setup.refusal(asking[0], "asks for TLS or logins, but no listener has them: set listeners")
-
-
 def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> None:
     """Raise SettingError if an unknown name looks like a misspelt security setting."""
     import difflib
@@ -154,12 +111,10 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
 
 def _admits_everybody(listeners: str) -> bool:
     """Whether a plain listener for clients is on all interfaces, and the others name no more than their service."""
-    if re.search(r"(?i)SSL|SASL|localhost", listeners):
-        return False
-
-    named = re.findall(r"(?<![\w-])([\w-]++)://([^,:]*+)", listeners)
-    hosts = {host or ALL_INTERFACES for name, host in named if name.upper() != "CONTROLLER"}
-    return ALL_INTERFACES in hosts and all(re.fullmatch(r"[\w-]+", host) for host in hosts - {ALL_INTERFACES})
+    hosts = {address.host for name, address in parse_listeners(listeners) if name != "CONTROLLER"}
+    named = hosts - {ALL_INTERFACES, "::"}
+    is_narrow = any(is_loopback(host) or is_ip_address(host) or "." in host for host in named)
+    return named != hosts and not is_narrow and not re.search(r"(?i)SSL|SASL", listeners)
 
 
 def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, str]:
@@ -208,33 +163,48 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
     prefixes = ["", *(_prefix(port) for port in ports)]
     asked = {setup.text(f"{prefix}ssl.client.auth").lower() for prefix in prefixes}
     needs_ca = is_tls_between_nodes or not asked <= {"", "none"} or "ssl.client.auth" in setup.own
+
+    if "ssl.certificate.location" in setup.own:  # the password is for the keystore, which this certificate replaces
+        setup.drop("ssl.key.password", "ssl.key.credentials")
+    else:
+        _read_credentials(setup, "key")
+
     for prefix in prefixes:
         _translate_store(setup, prefix, "keystore", is_needed=True)
         _translate_store(setup, prefix, "truststore", is_needed=needs_ca)
 
-    if "ssl.certificate.location" in setup.own:  # the password is for the keystore, which this certificate replaces
-        setup.drop("ssl.key.password", "ssl.key.credentials")
-    elif entry := setup.consume("ssl.key.credentials"):
-        setup.imply("ssl.key.password", secret_in(os.path.join(SECRETS_FOLDER, unquoted(entry.text)), entry), entry)
+    has_certificate = any(setup.has(f"{prefix}ssl.certificate.location") for prefix in prefixes)
+    if not has_certificate and setup.is_ignored("KAFKA_SSL_CERTIFICATE_LOCATION"):
+        raise SettingError("KAFKA_SSL_CERTIFICATE_LOCATION is a client's setting: set WALRUS_SSL_CERTIFICATE_LOCATION")
+
+
+def _read_credentials(setup: KafkaSetup, what: str) -> None:
+    """Read the password of a key or a store from the file that ``KAFKA_SSL_*_CREDENTIALS`` names."""
+    if entry := setup.consume(f"ssl.{what}.credentials"):
+        path = os.path.join(SECRETS_FOLDER, unquoted(entry.text))
+        setup.imply(f"ssl.{what}.password", secret_in(path, entry), entry)
 
 
 def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: bool) -> None:
+    """The node tells a store's format by its content. The type only says whether it has a password of its own."""
     name = f"{prefix}ssl.{store}.location"
-    ours, advice = STORES[store]
-    if name not in setup.entries:
-        return
+    our_location, our_password = STORES[store]
 
-    kind = setup.text(f"{prefix}ssl.{store}.type") or setup.text(f"ssl.{store}.type")
     # A listener's own truststore decides which clients it admits, so the node-wide CAs can't replace it.
-    is_replaced = setup.has(prefix + ours) or (store == "keystore" and ours in setup.own)
+    is_replaced = setup.has(prefix + our_location) or (store == "keystore" and our_location in setup.own)
     if is_replaced or not is_needed:
         setup.drop(name)
-    elif kind.upper() == "PEM":
-        entry = setup.consume(name)
-        assert entry is not None
-        setup.imply(prefix + ours, entry.text, entry)
-    else:
-        raise setup.refusal(setup.entries[name], f"names a Java {store}. {advice}, and set {prefix}{ours}")
+    entry = setup.consume(name)
+    if entry is None:
+        return
+    setup.imply(prefix + our_location, entry.text, entry)
+
+    kind = setup.text(f"{prefix}ssl.{store}.type") or setup.text(f"ssl.{store}.type")
+    if kind.upper() != "PEM":
+        _read_credentials(setup, store)
+        password = setup.entries.get(f"{prefix}ssl.{store}.password") or setup.entries.get(f"ssl.{store}.password")
+        if password is not None:
+            setup.add(prefix + our_password, password)
 
 
 def _translate_bitnami_tls(setup: KafkaSetup, ports: list[Port]) -> None:
@@ -248,7 +218,8 @@ def _translate_bitnami_tls(setup: KafkaSetup, ports: list[Port]) -> None:
             setup.imply(f"{_prefix(port)}ssl.client.auth", entry.text, entry)
 
     if entry := setup.consume("certificate.password"):
-        setup.imply("ssl.key.password", entry.text, entry)
+        for what in ("key", *STORES):
+            setup.imply(f"ssl.{what}.password", entry.text, entry)
     _find_bitnami_stores(setup, cause)
 
 
@@ -258,15 +229,15 @@ def _find_bitnami_stores(setup: KafkaSetup, cause: Entry) -> None:
     truststore = setup.consume("tls.truststore.file")
 
     for store in STORES:
-        path = _bitnami_file(f"certs/kafka.{store}.{suffix}")
+        path = _bitnami_file(setup, f"certs/kafka.{store}.{suffix}")
         if store == "truststore" and truststore is not None:
             path = truststore.text
         if path is not None and not setup.has(f"ssl.{store}.location"):
             setup.imply(f"ssl.{store}.location", path, store_type or cause)
             setup.imply(f"ssl.{store}.type", suffix.upper(), store_type or cause)
 
-    key = _bitnami_file("certs/kafka.keystore.key")
-    if store_type and key and not setup.has("ssl.certificate.location"):
+    key = _bitnami_file(setup, "certs/kafka.keystore.key")
+    if store_type and suffix == "pem" and key and not setup.has("ssl.certificate.location"):
         setup.imply("ssl.key.location", key, store_type)
 
 
@@ -275,10 +246,10 @@ def _listeners(setup: KafkaSetup) -> Entry:
     return setup.entries.get("listeners") or Entry("", "listeners", "implied by listeners", Source.KAFKAS_VARIABLE)
 
 
-def _bitnami_file(name: str) -> str | None:
-    for folder in BITNAMI_FOLDERS:
+def _bitnami_file(setup: KafkaSetup, name: str) -> str | None:
+    for folder in filter(None, (setup.text("mounted.conf.dir"), *BITNAMI_FOLDERS)):
         path = os.path.join(folder, name)
-        if os.path.exists(path):
+        if is_present(path):
             return path
     return None
 
@@ -349,7 +320,7 @@ def _bitnami_users(setup: KafkaSetup) -> dict[str, str]:
 def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
     """The sections of the JAAS file that the JVM would be given, by dotted name."""
     paths = re.findall(r"""-Djava\.security\.auth\.login\.config==?["']?([^\s"']+)""", setup.text("opts"))
-    path = paths[-1] if paths else _bitnami_file("kafka_jaas.conf")  # as in the JVM, the last one wins
+    path = paths[-1] if paths else _bitnami_file(setup, "kafka_jaas.conf")  # as in the JVM, the last one wins
     cause = setup.consume("opts") if paths else _listeners(setup)
     if path is None or cause is None:
         return {}

@@ -6,20 +6,26 @@ import hashlib
 import re
 import socket
 
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup
+from walrusmq.kafka_images.settings.guards import may_be_protected
 from walrusmq.kafka_images.settings.ports import Port, ports_in
 from walrusmq.runtime.address import Address, is_loopback
 
 VOTERS = "controller.quorum.voters"
 SERVERS = "controller.quorum.bootstrap.servers"
-CHOOSE = (
-    "If this is the only broker, set WALRUS_JOIN_OR_FOUND=true. For a cluster, set WALRUS_JOIN: see docs/from-kafka.md"
+#: The brokers reach each other on this port. Kafka's set-ups don't use it.
+INTERNAL_PORT = 9500
+JOIN_BY_HAND = (
+    f"give each broker WALRUS_INTERNAL_LISTEN={ALL_INTERFACES}:{INTERNAL_PORT}, the same WALRUS_CLUSTER_SECRET and "
+    f"WALRUS_JOIN=OTHER:{INTERNAL_PORT},..., and one of them WALRUS_JOIN_OR_FOUND=true. See docs/from-kafka.md"
 )
+CHOOSE = f"If this is the only broker, set WALRUS_JOIN_OR_FOUND=true. For a cluster, {JOIN_BY_HAND}"
 
 _MEMBER = re.compile(r"(?:([0-9]{1,10})@)?\[?([\w.:-]{1,255}?)\]?:([0-9]{1,5})")
 
 
-def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
+def translate_quorum(setup: KafkaSetup) -> bool:
     """Translate the quorum, and return whether the cluster has other nodes.
 
     Raises SettingError if the settings don't say how to reach them.
@@ -28,15 +34,15 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
     if roles == ["controller"]:
         raise setup.refusal(
             setup.entries["process.roles"],
-            "makes this node only a controller, but here each node is a broker too: remove the controllers, and let "
-            "the brokers join each other. See docs/from-kafka.md",
+            "makes this node only a controller, but here each node is a broker too: remove the controllers, and "
+            f"keep the brokers. {CHOOSE}",
         )
 
     name = next((setting for setting in (VOTERS, SERVERS) if setting in setup.entries), None)
     if setup.has("join") or setup.has("join.or.found"):
         is_cluster = setup.has("join")
     elif name is not None:
-        is_cluster = _join_quorum(setup, name, is_controller=roles != ["broker"], is_protected=is_protected)
+        is_cluster = _join_quorum(setup, name, is_controller=roles != ["broker"])
     else:
         is_cluster = False
 
@@ -44,7 +50,7 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
     return is_cluster
 
 
-def _join_quorum(setup: KafkaSetup, name: str, *, is_controller: bool, is_protected: bool) -> bool:
+def _join_quorum(setup: KafkaSetup, name: str, *, is_controller: bool) -> bool:
     cause = setup.entries[name]
     members = _members(setup, name)
     listener = next((port for port in ports_in(setup) if port.is_for_controllers), None)
@@ -70,7 +76,7 @@ def _join_quorum(setup: KafkaSetup, name: str, *, is_controller: bool, is_protec
         setup.imply("join.or.found", "true", cause)
 
     if not setup.has("cluster.secret") and not is_loopback(own_address.host):
-        imply_secret(setup, cause, sorted(members), is_protected=is_protected)
+        imply_secret(setup, cause, sorted(members))
     return True
 
 
@@ -103,18 +109,13 @@ def is_own_host(host: str) -> bool:
     return True
 
 
-def may_be_protected(setup: KafkaSetup) -> bool:
-    """Whether our own settings may add logins, TLS or ACLs to the set-up."""
-    return "authorizer" in setup.own or "listeners" in setup.own
-
-
-def imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_protected: bool) -> None:
+def imply_secret(setup: KafkaSetup, cause: Entry, members: list[str]) -> None:
     """Derive ``cluster.secret`` from the quorum's settings, for a cluster without security.
 
     Anybody can compute this secret, just as anybody can reach Kafka's plaintext controllers. A secured cluster must set
     its own secret.
     """
-    if is_protected or may_be_protected(setup):
+    if may_be_protected(setup):
         raise setup.refusal(
             cause,
             "makes this node one of a cluster that has logins, TLS or ACLs. Nodes log in to each other with a secret: "

@@ -1,7 +1,7 @@
 """Reads a set-up for Redpanda: the flags of ``redpanda start``, their variables, and its mounted files.
 
 The result has Kafka's names and ours, so the other steps translate it like a ``server.properties``. Redpanda's
-authentication and TLS aren't translated, so a set-up that asks for them is refused.
+authentication and TLS aren't translated, so a set-up that relies on them is refused.
 """
 
 from __future__ import annotations
@@ -15,15 +15,14 @@ from walrusmq.broker.settings.listeners import PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.sources import Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.bitnami import BITNAMI_VARIABLES
-from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, Outcome, kafka_variables, unreadable
-from walrusmq.kafka_images.settings.image import mounted_file
-from walrusmq.kafka_images.settings.ports import has_protected_port
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, Outcome, is_present, kafka_variables, unreadable
 from walrusmq.kafka_images.settings.quorum import imply_secret, is_own_host
 from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, is_loopback
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
 #: Our replacement for ``redpanda start`` passes its arguments in this variable, separated by spaces.
 VARIABLE = "_WALRUS_REDPANDA_START"
+PRODUCT = "Redpanda"
 FIRST_USER = "RP_BOOTSTRAP_USER"
 CLIENT_PORT = 9092
 RPC_PORT = 33145
@@ -107,40 +106,37 @@ class Command(NamedTuple):
     file: str | None
 
 
-def is_meant(environ: Mapping[str, str]) -> bool:
-    """Whether a container was set up for Redpanda. Its image needs no command if variables or files set it up."""
-    if VARIABLE in environ:
-        return True
-
+def is_given(environ: Mapping[str, str]) -> bool:
+    """Whether a container has a command, a variable or a file for Redpanda. Raises SettingError."""
     has_variable = any(map(environ.get, (*ADDRESS_FLAGS.values(), FIRST_USER)))
-    has_file = any(map(os.path.exists, FILES))
-    return (has_variable or has_file) and not kafka_variables(environ) and mounted_file() is None
+    return VARIABLE in environ or has_variable or any(map(is_present, FILES))
 
 
 def read_setup(setup: KafkaSetup, environ: Mapping[str, str]) -> list[Address]:
     """Add all that Redpanda would have read. Returns the schema registry's further addresses. Raises SettingError."""
-    setup.product = "Redpanda"
+    if VARIABLE in environ or not any(map(setup.is_known, setup.entries)):
+        setup.product = PRODUCT
     if environ.get(FIRST_USER):
-        raise setup.refusal(_variable(FIRST_USER, environ), PROTECTS)
+        setup.asking_for_logins.append(_variable(FIRST_USER, environ))
 
-    if kafka_variables(environ).keys() - BITNAMI_VARIABLES.keys():
+    if VARIABLE in environ and kafka_variables(environ).keys() - BITNAMI_VARIABLES.keys():
         setup.warnings.append("like Redpanda, this node doesn't read KAFKA_* variables: use WALRUS_* variables")
 
     command = read_command(setup, environ.get(VARIABLE, "").split(), environ)
     if command.file is None:
-        paths = [path for path in FILES if os.path.exists(path)]
+        paths = [path for path in FILES if is_present(path)]
     else:
         beside = os.path.join(os.path.dirname(command.file), ".bootstrap.yaml")
-        paths = [command.file, *filter(os.path.exists, [beside])]
+        paths = [command.file, *filter(is_present, [beside])]
     for path in paths:
         _read_file(setup, path, command.addresses)
 
     _join_seeds(setup, command.addresses)
 
-    # These are the defaults of Redpanda's image.
-    default = _flag("its defaults", "")
-    setup.imply("group.initial.rebalance.delay.ms", "0", default)
-    setup.imply("schema.registry.listen", f"{ALL_INTERFACES}:{REGISTRY_PORT}", default)
+    if setup.product == PRODUCT:
+        default = _flag("its defaults", "")
+        setup.imply("group.initial.rebalance.delay.ms", "0", default)
+        setup.imply("schema.registry.listen", f"{ALL_INTERFACES}:{REGISTRY_PORT}", default)
 
     registries = _endpoints(setup, command.addresses.get("--schema-registry-addr"), REGISTRY_PORT)
     return [] if "schema.registry.listen" in setup.own else [registry.address for registry in registries[:-1]]
@@ -237,7 +233,9 @@ def _refuse_unread(setup: KafkaSetup, entry: Entry, path: str, text: str, addres
     """Raise SettingError if ignoring a property would open the node up, or put it at another address."""
     if unquoted(text).rstrip(",").lower() in _OFF:
         return
-    if _PROTECTING.search(path):
+    if entry.label == "enable_sasl":  # in a file, which may be left over beside other settings that have logins
+        setup.asking_for_logins.append(entry)
+    elif _PROTECTING.search(path):
         raise setup.refusal(entry, PROTECTS)
 
     flag = NEEDED_FLAGS.get(re.split(r"[.\[]", path.removeprefix("redpanda."))[0])
@@ -318,4 +316,4 @@ def _join_seeds(setup: KafkaSetup, addresses: Mapping[str, Entry]) -> None:
             setup.imply("join.or.found", "true", cause)
 
     if not setup.has("cluster.secret") and not is_loopback(own_address.host):
-        imply_secret(setup, cause, ["redpanda"], is_protected=has_protected_port(setup))
+        imply_secret(setup, cause, ["redpanda"])

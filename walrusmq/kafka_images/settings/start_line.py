@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
-from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, kafka_variables
+from walrusmq.broker.settings.sources import SettingError, Source
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, is_present
 
 #: Our replacement for ``kafka-server-start`` passes its arguments in this variable, quoted as for a shell.
 VARIABLE = "KAFKA_SERVER_START"
@@ -19,13 +18,8 @@ WITH_VARIABLES = "--with-variables"
 #: is the placeholder's only key.
 SAMPLE_NAME = "walrus.sample"
 SAMPLE = f"{SAMPLE_NAME}=This line stands for the KAFKA_* variables. Lines after it win over them.\n"
+SAMPLES_FOLDER = "/opt/kafka/samples"
 USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/from-kafka.md"
-#: Security settings, each with a pattern that matches the values that enable security.
-_PROTECTING = {
-    "listeners": re.compile(r"(?i)SSL|SASL"),
-    "authorizer.class.name": re.compile(r"\w"),
-    "ssl.client.auth": re.compile(r"(?i)required"),
-}
 
 
 class StartLine(NamedTuple):
@@ -59,6 +53,11 @@ class StartLine(NamedTuple):
                 "service's `command:`"
             )
         return cls(file=words[0], overrides=overrides, reads_variables=reads_variables)
+
+    def override(self, setup: KafkaSetup) -> None:
+        """Add the overrides to a set-up. Raises SettingError."""
+        for name, text in self.overrides:
+            setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))
 
 
 def _overrides_in(words: list[str]) -> list[tuple[str, str]] | None:
@@ -100,6 +99,8 @@ def is_untouched(path: str) -> bool:
     try:
         with open(path, "rb") as file:
             return os.path.islink(path) and file.read(len(SAMPLE) + 1) == SAMPLE.encode()
+    except FileNotFoundError:  # a volume may hide the placeholders
+        return os.path.dirname(os.path.realpath(path)) == SAMPLES_FOLDER
     except OSError:  # the error is reported when the file is parsed
         return False
 
@@ -111,13 +112,13 @@ def read_start(
 
     ``ours`` is the properties file that ``WALRUS_CONFIG`` names. It is always read.
     """
-    if not os.path.exists(start.file) and not start.reads_variables:
+    if not is_present(start.file) and not start.reads_variables:
         raise SettingError(
             f"kafka-server-start names {start.file}, which isn't there: mount it, or remove that line of the "
             f"service's `command:` and {USE_VARIABLES}"
         )
 
-    has_file = os.path.exists(start.file)
+    has_file = is_present(start.file)
     reads_variables = start.reads_variables or read_file(KafkaSetup(setup.own, setup.is_known), start.file)
     if reads_variables:
         if mounted is not None:
@@ -130,27 +131,8 @@ def read_start(
 
     if has_file:
         read_file(setup, start.file)
-    for name, text in start.overrides:
-        setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))
+    start.override(setup)
 
     # A file without settings suggests that the script failed to write it.
     if not reads_variables and not any(map(setup.is_known, setup.entries)):
         raise SettingError(f"kafka-server-start names {start.file}, which has no setting of a broker")
-    if not reads_variables:
-        _refuse_unread_protection(setup, start, environ)
-
-
-def _refuse_unread_protection(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str]) -> None:
-    """Raise SettingError if an ignored variable would enable security that the files don't configure."""
-    for variable, name in kafka_variables(environ).items():
-        if name not in _PROTECTING or not _PROTECTING[name].search(environ[variable]):
-            continue
-
-        given = {*setup.entries, *setup.own}
-        is_set = name in given or KAFKAS_NAMES.get(name) in given
-        is_set_for_listener = any(key.startswith("listener.name.") and key.endswith(f".{name}") for key in given)
-        if not is_set and not is_set_for_listener:
-            raise SettingError(
-                f"{variable} would be ignored, and let more clients in: kafka-server-start reads only {start.file}. "
-                f"Put {name} there, or remove the variable"
-            )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
@@ -11,16 +12,11 @@ from walrusmq.broker.settings.listeners import OVERRIDE
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SWITCH_VARIABLE, Setting, SettingError, Source
 from walrusmq.broker.settings.value_types import LOOPBACK
 from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
-from walrusmq.kafka_images.settings import awaited_lines, image, redpanda_start, start_line
+from walrusmq.kafka_images.settings import awaited_lines, guards, image, redpanda_start, sources, start_line, volumes
 from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, KafkaSetup, Outcome, kafka_variables
 from walrusmq.kafka_images.settings.older_images import ListedTopic, imply_advertised_listener, listed_topics
 from walrusmq.kafka_images.settings.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
-from walrusmq.kafka_images.settings.protection import (
-    asks_for_security,
-    refuse_misspelt_protection,
-    refuse_protection_without_listeners,
-    translate_protection,
-)
+from walrusmq.kafka_images.settings.protection import refuse_misspelt_protection, translate_protection
 from walrusmq.kafka_images.settings.quorum import translate_quorum
 from walrusmq.kafka_images.settings.zookeeper import find_other_brokers
 from walrusmq.runtime.address import Address
@@ -40,6 +36,7 @@ _FOREIGN = re.compile(
     r"(?:zookeeper|confluent|jmx|log4j|tools|kraft|tls|controller|inter\.broker|client|certificate|ssl\.key)\..*"
     r"|ssl\.(?:key|trust)store\..*|(?:.*\.)?opts|enable\.kraft|version|log\.message\.format\.version|initial\.controllers"
     r"|broker\.id\.generation\.enable|reserved\.broker\.max\.id|metadata\.log\.dir|conf\.(?:file|dir)|extra\.flags"
+    r"|mounted\.conf\.dir"
 )
 
 
@@ -76,15 +73,18 @@ def translate(
     ``wished_folder`` is the value of ``WALRUS_LOG_DIRS``. As with ``log.dirs``, the image may choose another folder.
     """
     setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
-    if is_in_image and environ is not None and redpanda_start.is_meant(environ):
-        _read(setup, file, None, known, is_in_image=True)  # Redpanda doesn't read Kafka's variables
-        more_registry_addresses = redpanda_start.read_setup(setup, environ)
-        awaited: tuple[str, ...] = awaited_lines.REDPANDAS
+    reads_mounts = is_in_image and environ is not None
+    environ = environ or {}
+    mounted = image.mounted_files(environ) if reads_mounts else []
+
+    if redpanda_start.VARIABLE in environ:  # that command certainly doesn't read Kafka's variables and files
+        _read(setup, file, {}, known, mounted=[])
     else:
-        _read(setup, file, environ, known, is_in_image=is_in_image)
-        more_registry_addresses = []
-        stands_in = is_in_image and (setup.entries or start_line.VARIABLE in (environ or {}))
-        awaited = awaited_lines.KAFKAS if stands_in else ()
+        _read(setup, file, environ, known, mounted=mounted)
+    has_redpandas = reads_mounts and redpanda_start.is_given(environ)
+    more_registry_addresses = redpanda_start.read_setup(setup, environ) if has_redpandas else []
+    awaited = _awaited_lines(setup, environ) if is_in_image else ()
+    each_source = sources.read_each(setup, file, environ, mounted)
 
     _drop_unusable(setup, known)
     _raise_small_segments(setup)
@@ -94,10 +94,10 @@ def translate(
     imply_listeners(setup)
     imply_controller_listener(setup)
 
-    refuse_protection_without_listeners(setup)
-    is_protected = asks_for_security(setup)
-    find_other_brokers(setup, is_in_image=is_in_image, is_protected=is_protected)
-    is_cluster = translate_quorum(setup, is_protected=is_protected)
+    guards.refuse_lost_guards(setup, each_source, is_in_image=is_in_image)
+    is_protected = guards.asks_for_security(setup)
+    find_other_brokers(setup, is_in_image=is_in_image)
+    is_cluster = translate_quorum(setup)
     users = translate_protection(setup, is_cluster=is_cluster)
 
     assumed_addresses = name_advertised_hosts(setup, "localhost" if is_in_image and not is_cluster else None)
@@ -107,7 +107,7 @@ def translate(
     defaults = {}
     if is_in_image:
         addresses = image.default_addresses(setup, is_cluster=is_cluster, is_protected=is_protected)
-        defaults = _place_data(setup, wished_folder)
+        defaults = _place_data(setup, wished_folder, sources.named_folders(each_source))
     elif is_cluster and "listeners" in setup.entries:
         # The default HTTP port may belong to another node on this machine, so use a free one.
         setup.imply("http.listen", f"{LOOPBACK}:0", setup.entries["listeners"])
@@ -125,6 +125,12 @@ def translate(
         blanks=setup.blanks,
         assumed_addresses=assumed_addresses,
     )
+
+
+def _awaited_lines(setup: KafkaSetup, environ: Mapping[str, str]) -> tuple[str, ...]:
+    if setup.product == redpanda_start.PRODUCT:
+        return awaited_lines.REDPANDAS
+    return awaited_lines.KAFKAS if setup.entries or start_line.VARIABLE in environ else ()
 
 
 def _log_lines(setup: KafkaSetup) -> list[tuple[int, str]]:
@@ -150,19 +156,15 @@ def _is_kafkas(known: Mapping[str, Setting]) -> Callable[[str], bool]:
 
 
 def _read(
-    setup: KafkaSetup,
-    file: str | None,
-    environ: Mapping[str, str] | None,
-    known: Mapping[str, Setting],
-    *,
-    is_in_image: bool,
+    setup: KafkaSetup, file: str | None, environ: Mapping[str, str], known: Mapping[str, Setting], *, mounted: list[str]
 ) -> None:
-    start = start_line.StartLine.of(environ or {})
-    variables = {name: text for name, text in (environ or {}).items() if name != start_line.VARIABLE}
+    """Merge Kafka's sources."""
+    start = start_line.StartLine.of(environ)
+    variables = {name: text for name, text in environ.items() if name != start_line.VARIABLE}
 
-    path = file or None
-    if path is None and is_in_image and environ is not None:
-        path = image.mounted_file(besides=start.file if start else None)
+    others = [other for other in mounted if start is None or other != os.path.abspath(start.file)]
+    path = file or next(iter(others), None)
+    setup.warnings += [f"{other} has no effect, since another file is used" for other in others if other != path]
 
     if start:
         start_line.read_start(setup, start, variables, mounted=path, ours=file)
@@ -192,6 +194,8 @@ def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", setup.text("cluster.id")):  # Kafka accepts any text, but we need a UUID
         setup.drop("cluster.id")
     setup.drop("metadata.log.dir")
+    if folder := setup.entries.get("mounted.conf.dir"):
+        setup.record_outcome(folder, Outcome.TAKEN)
 
 
 def _raise_small_segments(setup: KafkaSetup) -> None:
@@ -219,15 +223,16 @@ def _choose_among_synonyms(setup: KafkaSetup) -> None:
             setup.warnings.append(f"a node keeps its data in one folder, so it uses only the first in {name}")
 
 
-def _place_data(setup: KafkaSetup, wished_folder: str | None) -> dict[str, str]:
+def _place_data(setup: KafkaSetup, wished_folder: str | None, named: list[str]) -> dict[str, str]:
     """Choose the data folder in the container. Returns it as ``data.dir``, or {} if the user's choice stands."""
     name = next((synonym for synonym in ("log.dirs", "log.dir") if synonym in setup.entries), None)
     if "data.dir" in setup.entries or ("data.dir" in setup.own and wished_folder is None):
+        volumes.check_chosen_folder(setup.in_force("data.dir"), setup.warnings)
         return {}
 
     asked = wished_folder or (setup.text(name) if name else None)
-    folder = image.data_folder(asked, setup.warnings)
-    image.keep_stored_ids(setup, folder)
+    folder = volumes.data_folder(asked, named, setup.warnings)
+    volumes.keep_stored_ids(setup, folder)
     if folder == asked:
         return {}
 

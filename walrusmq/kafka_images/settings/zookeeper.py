@@ -10,17 +10,17 @@ from __future__ import annotations
 import re
 import socket
 from collections.abc import Callable
+from typing import NamedTuple
 
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings.given import KafkaSetup
-from walrusmq.kafka_images.settings.ports import has_protected_port, ports_in
-from walrusmq.kafka_images.settings.quorum import SERVERS, VOTERS, imply_secret, may_be_protected
+from walrusmq.kafka_images.settings.guards import may_be_protected
+from walrusmq.kafka_images.settings.ports import ports_in
+from walrusmq.kafka_images.settings.quorum import CHOOSE, INTERNAL_PORT, JOIN_BY_HAND, SERVERS, VOTERS, imply_secret
 from walrusmq.runtime.address import Address, is_ip_address, is_loopback
 
 ZOOKEEPER = "zookeeper.connect"
 ZOOKEEPER_PORT = 2181
-#: The brokers reach each other on this port. Kafka's set-ups don't use it.
-INTERNAL_PORT = 9500
 #: The settings that may have taken that port.
 PORT_SETTINGS = ("listeners", "listen", "gateway.listen", "http.listen", "schema.registry.listen")
 #: A value above 1 in any of these settings suggests a cluster of several brokers.
@@ -30,25 +30,36 @@ REPLICA_COUNTS = (
     "offsets.topic.replication.factor",
     "transaction.state.log.replication.factor",
 )
-JOIN_BY_HAND = (
-    f"give each broker WALRUS_INTERNAL_LISTEN={ALL_INTERFACES}:{INTERNAL_PORT}, the same WALRUS_CLUSTER_SECRET and "
-    f"WALRUS_JOIN=OTHER:{INTERNAL_PORT},..., and one of them WALRUS_JOIN_OR_FOUND=true. See docs/from-kafka.md"
-)
-CHOOSE = f"If this is the only broker, set WALRUS_JOIN_OR_FOUND=true. For a cluster, {JOIN_BY_HAND}"
+
+_NUMBERED_HOST = re.compile(r"([a-zA-Z][\w-]*?)([0-9]{1,3})([a-zA-Z_-]*)(\..+)?")
 
 
-def find_other_brokers(setup: KafkaSetup, *, is_in_image: bool, is_protected: bool) -> None:
+class NumberedHost(NamedTuple):
+    """The parts of a name such as ``kafka-01.example.com``."""
+
+    before: str
+    digits: str
+    after: str
+    domain: str
+
+    def with_number(self, number: int) -> str:
+        """The same name with another number."""
+        width = len(self.digits) if self.digits.startswith("0") else 1
+        return f"{self.before}{number:0{width}}{self.after}{self.domain}"
+
+
+def find_other_brokers(setup: KafkaSetup, *, is_in_image: bool) -> None:
     """Add the settings that join the brokers. Raises SettingError if there seem to be others that can't be found."""
     if ZOOKEEPER not in setup.entries or any(map(setup.has, ("join", "join.or.found", VOTERS, SERVERS))):
         return
 
     broker_id = _number(setup.in_force("node.id") or setup.text("broker.id"))
-    is_open = not (is_protected or may_be_protected(setup) or has_protected_port(setup))
+    is_open = not may_be_protected(setup)
     host_of = _naming(setup, broker_id) if is_in_image and is_open and _may_open_port(setup) else None
     replicas = max(_number(setup.text(name)) for name in REPLICA_COUNTS)
 
-    # Without replicas, broker 0 may well be the only one, so it runs alone. The brokers from 2 on then refuse to start.
-    if host_of is not None and (replicas > 1 or broker_id == 1 or (broker_id > 1 and not _exists(host_of(0)))):
+    # Without replicas, broker 0 may well be the only one, so it runs alone. No cluster may form beside it.
+    if host_of is not None and (replicas > 1 or (broker_id > 0 and not _exists(host_of(0)))):
         _join_first(setup, host_of, broker_id, replicas)
         return
 
@@ -58,6 +69,12 @@ def find_other_brokers(setup: KafkaSetup, *, is_in_image: bool, is_protected: bo
                 f"is {number}, so this looks like one of several brokers, which can't find each other through ZooKeeper"
             )
             raise setup.refusal(setup.entries[name], f"{why}. {CHOOSE}")
+
+    # A container's name resolves only while it runs. So each broker looks, and the one that starts later refuses.
+    if is_in_image and (sibling := next(filter(_exists, _sibling_names(setup, broker_id)), None)):
+        why = f"may be shared with {sibling}, but brokers can't find each other through ZooKeeper"
+        raise setup.refusal(setup.entries[ZOOKEEPER], f"{why}. {CHOOSE}")
+
     setup.warnings.append(
         f"ZooKeeper isn't used, so this node is a cluster of its own. If there are others, {JOIN_BY_HAND}"
     )
@@ -80,7 +97,7 @@ def _join_first(setup: KafkaSetup, host_of: Callable[[int], str], broker_id: int
 
     if not setup.has("cluster.secret"):
         # Brokers with different ZooKeepers are separate clusters, as in a demo of mirroring. They refuse each other.
-        imply_secret(setup, cause, [host_of(1), *_identify_zookeeper(setup)], is_protected=False)
+        imply_secret(setup, cause, [host_of(1), *_identify_zookeeper(setup)])
 
 
 def _identify_zookeeper(setup: KafkaSetup) -> list[str]:
@@ -110,16 +127,29 @@ def _listening_hosts(setup: KafkaSetup) -> list[str]:
     return [port.address.host for port in ports] or [ALL_INTERFACES]
 
 
+def _numbered_hosts(setup: KafkaSetup) -> list[NumberedHost]:
+    hosts = [port.address.host for port in ports_in(setup, "advertised.listeners")]
+    hosts.append(setup.text("advertised.listener").partition(":")[0])
+    return [NumberedHost(*parts.groups("")) for parts in map(_NUMBERED_HOST.fullmatch, hosts) if parts]
+
+
 def _naming(setup: KafkaSetup, broker_id: int) -> Callable[[int], str] | None:
     """A function from a broker's id to its host, if this broker advertises a name with its own id and no domain."""
-    hosts = [port.address.host for port in ports_in(setup, "advertised.listeners")]
-    for host in (*hosts, setup.text("advertised.listener").partition(":")[0]):
-        parts = re.fullmatch(r"([a-zA-Z][\w-]*?)([0-9]{1,3})([a-zA-Z_-]*)", host)
-        if parts is not None and int(parts[2]) == broker_id:
-            before, digits, after = parts.groups()
-            width = len(digits) if digits.startswith("0") else 1
-            return lambda other_id: f"{before}{other_id:0{width}}{after}"
-    return None
+    fitting = (host for host in _numbered_hosts(setup) if int(host.digits) == broker_id and not host.domain)
+    return next((host.with_number for host in fitting), None)
+
+
+def _sibling_names(setup: KafkaSetup, broker_id: int) -> list[str]:
+    """The names that the brokers before and after this one would have."""
+    zookeepers_numbers = re.findall(r"[0-9]+", re.sub(r":[0-9]+", "", setup.text(ZOOKEEPER)))
+
+    names = []
+    for host in _numbered_hosts(setup):
+        number = int(host.digits)
+        # The number may be a machine's, or a cluster's: kafka2 with zookeeper2, as in a demo of mirroring.
+        if number == broker_id or not (host.domain or zookeepers_numbers == [host.digits]):
+            names += [host.with_number(other) for other in (number - 1, number + 1) if other >= 0]
+    return names
 
 
 def _number(text: str) -> int:

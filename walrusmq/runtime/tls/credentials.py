@@ -1,4 +1,4 @@
-"""A certificate, its key and the trusted CAs, from PEM files. Errors name the setting, and say what to do."""
+"""A certificate, its key and the trusted CAs, from PEM or PKCS #12 files. Errors name the setting and the cure."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import ssl
 import stat
 import tempfile
 import time
-from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
@@ -34,7 +34,7 @@ _END = b"-----END CERTIFICATE-----"
 _LAST_LINE = re.compile(rb"\n-----END [A-Z0-9 ]++-----\s*?(?:\n|\Z)")
 _JAVA_KEYSTORES = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 #: The start of a PKCS #12 file: an ASN.1 sequence whose first element is the version, 3.
-_PKCS12 = re.compile(rb"\x30(?:\x80|\x82..|\x83...)\x02\x01\x03", re.DOTALL)
+_PKCS12 = re.compile(rb"\x30(?:\x80|\x81.|\x82..|\x83...)\x02\x01\x03", re.DOTALL)
 
 
 class BadCredentials(Exception):
@@ -54,6 +54,7 @@ class TlsOptions:
     versions: tuple[str, ...] = ("TLSv1.2", "TLSv1.3")
     is_for_nodes: bool = False
     """Whether the port is for connections between nodes, which verify each other's certificates."""
+    ca_password: str | None = field(default=None, repr=False)
 
     @property
     def files(self) -> dict[str, str]:
@@ -66,6 +67,14 @@ class _Contents(dict[str, bytes]):
 
     def __repr__(self) -> str:
         return "(hidden)"
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Identity:
+    """A key and its certificates that OpenSSL can't read from the user's files."""
+
+    pem: bytes
+    password: str | None
 
 
 class Loaded(NamedTuple):
@@ -98,7 +107,8 @@ def fingerprint(options: TlsOptions) -> bytes:
 def load(options: TlsOptions) -> Loaded:
     """Read and check the files. Raises BadCredentials."""
     contents = {name: _read(name, path) for name, path in options.files.items()}
-    chain = _certificates(CERTIFICATE, options.certificate, contents[CERTIFICATE])
+    identity = _identity(options, contents)
+    chain = _certificates(CERTIFICATE, options.certificate, identity.pem if identity else contents[CERTIFICATE])
     first, *issuers = chain.values()
     if any(link.issuer == first.subject and link.subject != first.subject for link in issuers):
         raise BadCredentials(
@@ -112,14 +122,15 @@ def load(options: TlsOptions) -> Loaded:
     expiries_s = {options.certificate: min(link.not_after_s for link in chain.values())}
     trusted: dict[bytes, Certificate] = {}
     if options.ca is not None:
-        trusted = _certificates(CA, options.ca, contents[CA])
+        trusted = _trusted(options.ca, contents[CA], options.ca_password)
         last = max(trusted.values(), key=lambda authority: authority.not_after_s)
         _check_dates(CA, options.ca, last._replace(not_before_s=0))
         expiries_s.setdefault(options.ca, last.not_after_s)
 
-    _check_key(options, contents.get(KEY, contents[CERTIFICATE]))
+    if identity is None:
+        _check_key(options, contents.get(KEY, contents[CERTIFICATE]))
     own = next(iter(chain))
-    accepting, dialing = _contexts(options, trusted, own)
+    accepting, dialing = _contexts(options, trusted, own, identity)
 
     # A node that could only dial, or only accept, would join and then be of no use.
     if options.is_for_nodes and (why := own_refusal(accepting, dialing)):
@@ -140,35 +151,37 @@ def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
     """
     if options.ca is None or (content := _read(CA, options.ca)) == loaded.contents[CA]:
         return loaded
-    trusted = _certificates(CA, options.ca, content)
-    # OpenSSL only reads keys from files, and on Windows only from closed ones
-    with tempfile.TemporaryDirectory(dir=IN_MEMORY if os.path.isdir(IN_MEMORY) else None) as folder:
-        with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
-            file.write(b"\n".join(loaded.contents[name] for name in (KEY, CERTIFICATE) if name in loaded.contents))
-        accepting, dialing = _contexts(
-            replace(options, certificate=file.name, key=None), trusted, loaded.own_certificate
-        )
+    trusted = _trusted(options.ca, content, options.ca_password)
+
+    pem = b"\n".join(loaded.contents[name] for name in (KEY, CERTIFICATE) if name in loaded.contents)
+    identity = _identity(options, loaded.contents) or _Identity(pem, options.key_password)
+    accepting, dialing = _contexts(options, trusted, loaded.own_certificate, identity)
+
     contents = _Contents({**loaded.contents, CA: content})
     return loaded._replace(accepting=accepting, dialing=dialing, fingerprint=_fingerprint(contents), contents=contents)
 
 
-def _contexts(options: TlsOptions, trusted: Iterable[bytes], own: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+def _contexts(
+    options: TlsOptions, trusted: Iterable[bytes], own: bytes, identity: _Identity | None
+) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """Build the server context and the client context.
 
     A client port also trusts the node's own certificate, because the gateway and the overview page connect with
     it.
     """
     with_own = b"".join(dict.fromkeys((*trusted, own)))
-    accepting = _context(ssl.PROTOCOL_TLS_SERVER, options, b"".join(trusted) if options.is_for_nodes else with_own)
+    accepting = _context(
+        ssl.PROTOCOL_TLS_SERVER, options, b"".join(trusted) if options.is_for_nodes else with_own, identity
+    )
     accepting.verify_mode = _VERIFY_MODES[options.client_auth]
     accepting.num_tickets = 0
-    dialing = _context(ssl.PROTOCOL_TLS_CLIENT, options, with_own)
+    dialing = _context(ssl.PROTOCOL_TLS_CLIENT, options, with_own, identity)
     dialing.check_hostname = False
     return accepting, dialing
 
 
 def client_context(
-    ca: str | None, certificate: str | None, key: str | None, key_password: str | None
+    ca: str | None, certificate: str | None, key: str | None, key_password: str | None, ca_password: str | None = None
 ) -> ssl.SSLContext:
     """Build a Kafka client's context.
 
@@ -176,10 +189,13 @@ def client_context(
     """
     if certificate is not None:
         options = TlsOptions(certificate, key, key_password)
-        for link in _certificates(CERTIFICATE, certificate, _read(CERTIFICATE, certificate)).values():
+        content = _read(CERTIFICATE, certificate)
+        identity = _identity(options, {CERTIFICATE: content})
+        for link in _certificates(CERTIFICATE, certificate, identity.pem if identity else content).values():
             _check_dates(CERTIFICATE, certificate, link)
-        _check_key(options, _read(KEY, key or certificate))
-        context = _context(ssl.PROTOCOL_TLS_CLIENT, options, b"")
+        if identity is None:
+            _check_key(options, _read(KEY, key or certificate))
+        context = _context(ssl.PROTOCOL_TLS_CLIENT, options, b"", identity)
     elif key is not None:
         raise BadCredentials(f"there is a key, but no certificate: set {CERTIFICATE} too")
     else:
@@ -192,7 +208,7 @@ def client_context(
         elif os.path.isdir(ca):
             context.load_verify_locations(capath=ca)
         else:
-            context.load_verify_locations(cadata=b"".join(_certificates(CA, ca, _read(CA, ca))))
+            context.load_verify_locations(cadata=b"".join(_trusted(ca, _read(CA, ca), ca_password)))
     except ssl.SSLError:
         raise BadCredentials(f"{ca} (setting {CA}) has a certificate that is damaged") from None
     return context
@@ -220,6 +236,52 @@ def _read(name: str, path: str) -> bytes:
     return content
 
 
+def _identity(options: TlsOptions, contents: dict[str, bytes]) -> _Identity | None:
+    """Open the certificate's file if it is a keystore. Its key gets a random password that is only ever in memory."""
+    if not _PKCS12.match(contents[CERTIFICATE]):
+        return None
+    if options.key not in (None, options.certificate):
+        raise BadCredentials(f"{options.certificate} is a keystore, which has its own key: remove {KEY}")
+
+    password = os.urandom(32).hex()
+    with _opening_store(CERTIFICATE, options.certificate):
+        from walrusmq.runtime.tls.keystores import key_and_chain
+
+        return _Identity(key_and_chain(contents[CERTIFICATE], options.key_password, password), password)
+
+
+def _trusted(path: str, content: bytes, password: str | None) -> dict[bytes, Certificate]:
+    if _PKCS12.match(content):
+        with _opening_store(CA, path):
+            from walrusmq.runtime.tls.keystores import trusted_certificates
+
+            content = trusted_certificates(content, password)
+    return _certificates(CA, path, content)
+
+
+@contextlib.contextmanager
+def _opening_store(name: str, path: str) -> Iterator[None]:
+    try:
+        yield
+    except ImportError:
+        raise BadCredentials(f"{path} (setting {name}) is a PKCS #12 store: `pip install cryptography`") from None
+    except ValueError as error:
+        raise BadCredentials(f"{path} (setting {name}) {error}") from None
+
+
+def _load_identity(context: ssl.SSLContext, identity: _Identity) -> None:
+    """OpenSSL only reads keys from files, and on Windows only from closed ones."""
+    try:
+        with tempfile.TemporaryDirectory(dir=IN_MEMORY if os.access(IN_MEMORY, os.W_OK) else None) as folder:
+            with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
+                file.write(identity.pem)
+            context.load_cert_chain(file.name, password=(identity.password or "").encode(errors="surrogateescape"))
+    except ssl.SSLError:
+        raise
+    except OSError as error:
+        raise BadCredentials(f"can't pass the key to OpenSSL in a temporary file: {error.strerror}") from None
+
+
 def _certificates(name: str, path: str, content: bytes) -> dict[bytes, Certificate]:
     """The certificates of a file in their order, by their DER."""
     _refuse_other_formats(name, path, content)
@@ -238,17 +300,14 @@ def _certificates(name: str, path: str, content: bytes) -> dict[bytes, Certifica
 
 def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
     target = "ca.pem" if name == CA else "node.pem"
-    part = "-nokeys" if name == CA else "-nodes"
+    then = ""
 
     if content.startswith(_JAVA_KEYSTORES):
-        what = "a Java keystore"
-        command = (
-            "keytool -importkeystore -srckeystore FILE -destkeystore store.p12 -deststoretype PKCS12"
-            f" && openssl pkcs12 -in store.p12 {part} -out {target}"
-        )
+        what = "in Java's own JKS format"
+        command = "keytool -importkeystore -srckeystore FILE -destkeystore store.p12 -deststoretype PKCS12"
+        then = ", keep its password, and put store.p12 in its place"
     elif _PKCS12.match(content):
-        what = "a PKCS #12 keystore"
-        command = f"openssl pkcs12 -in FILE {part} -out {target}"
+        raise BadCredentials(f"{path} (setting {name}) is a keystore, which belongs in {CERTIFICATE}")
     elif b"-----BEGIN TRUSTED CERTIFICATE" in content and _BEGIN not in content and name != KEY:
         what = "in OpenSSL's own TRUSTED CERTIFICATE form"
         command = f"openssl x509 -in FILE -out {target}"
@@ -263,7 +322,7 @@ def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
         return
 
     convert = backticked(command.split()[0], lambda: command.replace("FILE", quote(Path(path).absolute())))
-    raise BadCredentials(f"{path} (setting {name}) is {what}, but must be a PEM file. Convert it with {convert}")
+    raise BadCredentials(f"{path} (setting {name}) is {what}, not PEM or PKCS #12. Convert it with {convert}{then}")
 
 
 def _check_dates(name: str, path: str, certificate: Certificate, cure: str = "renew it") -> None:
@@ -311,7 +370,9 @@ def own_refusal(accepting: ssl.SSLContext, dialing: ssl.SSLContext) -> str | Non
     return None
 
 
-def _context(protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes) -> ssl.SSLContext:
+def _context(
+    protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes, identity: _Identity | None
+) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2 if "TLSv1.2" in options.versions else ssl.TLSVersion.TLSv1_3
     context.maximum_version = ssl.TLSVersion.TLSv1_3 if "TLSv1.3" in options.versions else ssl.TLSVersion.TLSv1_2
@@ -330,9 +391,12 @@ def _context(protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes) -> s
         return options.key_password.encode(errors="surrogateescape")
 
     try:
-        shared_files.when_free(
-            options.certificate, lambda: context.load_cert_chain(options.certificate, options.key, password)
-        )
+        if identity is not None:
+            _load_identity(context, identity)
+        else:
+            shared_files.when_free(
+                options.certificate, lambda: context.load_cert_chain(options.certificate, options.key, password)
+            )
     except (OSError, ValueError) as error:
         reason = getattr(error, "reason", None)
         if reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):

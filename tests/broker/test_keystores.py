@@ -1,0 +1,126 @@
+"""PKCS #12 keystores and truststores, as Kafka's set-ups have them."""
+
+import re
+import shutil
+import ssl
+import subprocess
+from pathlib import Path
+
+import pytest
+from support.nodes.tls import trusting, write_store
+
+from walrusmq.broker.node import Node
+from walrusmq.broker.settings import Settings
+from walrusmq.certificates import make_certificates
+from walrusmq.cli.connecting.client_properties import read_client_properties
+from walrusmq.cli.connecting.credentials import tls_context_of
+from walrusmq.client import Admin
+from walrusmq.kafka_images.settings import protection
+from walrusmq.runtime.tls.credentials import BadCredentials, TlsOptions, load, own_refusal, with_present_cas
+
+FROM_FILES = {
+    "KAFKA_SSL_KEYSTORE_FILENAME": "keys.jks",
+    "KAFKA_SSL_KEYSTORE_CREDENTIALS": "keys",
+    "KAFKA_SSL_TRUSTSTORE_FILENAME": "trust.jks",
+    "KAFKA_SSL_TRUSTSTORE_CREDENTIALS": "trust",
+}
+OF_ONE_LISTENER = {
+    "KAFKA_LISTENER_NAME_SSL_SSL_KEYSTORE_LOCATION": "keys.jks",
+    "KAFKA_LISTENER_NAME_SSL_SSL_KEYSTORE_PASSWORD": "sesame",
+    "KAFKA_LISTENER_NAME_SSL_SSL_TRUSTSTORE_LOCATION": "trust.jks",
+    "KAFKA_SSL_TRUSTSTORE_PASSWORD": "barley",
+}
+
+
+@pytest.fixture(autouse=True)
+def made(tmp_path, monkeypatch):
+    made = make_certificates(tmp_path / "tls", clients=["alice"])
+    write_store(tmp_path / "keys.jks", "sesame", pair=made.node, cas=[made.ca])
+    write_store(tmp_path / "trust.jks", "barley", cas=[made.ca])
+    monkeypatch.chdir(tmp_path)
+    return made
+
+
+def admits(loaded, context):
+    context.check_hostname = False
+    return own_refusal(loaded.accepting, context) is None
+
+
+@pytest.mark.parametrize("stores", [FROM_FILES, OF_ONE_LISTENER])
+async def test_a_node_and_a_command_read_their_stores_whatever_the_names(stores, made, tmp_path, monkeypatch):
+    monkeypatch.setattr(protection, "SECRETS_FOLDER", str(tmp_path))
+    (tmp_path / "keys").write_text("sesame\n")
+    (tmp_path / "trust").write_text("barley\n")
+    variables = {
+        "WALRUS_KAFKA_VARIABLES": "true",
+        "KAFKA_LISTENERS": "SSL://127.0.0.1:0",
+        "KAFKA_SSL_CLIENT_AUTH": "required",
+    }
+
+    write_store(tmp_path / "alice", "wheat", pair=made.clients["alice"])
+    (tmp_path / "client").write_text(
+        "ssl.keystore.location=alice\nssl.keystore.password=wheat\n"
+        "ssl.truststore.location=trust.jks\nssl.truststore.password=barley\n"
+    )
+    context = tls_context_of(read_client_properties("client"))
+
+    async with (
+        Node(Settings.load({"data.dir": tmp_path / "data"}, variables | stores)) as node,
+        Admin(node.bootstrap_servers, ssl_context=context) as admin,
+    ):
+        assert await admin.list_topics() == []
+
+
+def test_only_the_cas_that_a_truststore_has_now_are_trusted(made, tmp_path):
+    options = TlsOptions("keys.jks", None, "sesame", "trust.jks", "required", ca_password="barley")
+    alice = trusting(made, made.clients["alice"])
+    loaded = load(options)
+    assert admits(loaded, alice)
+
+    write_store(tmp_path / "trust.jks", "barley", pair=made.node, cas=[made.ca])  # the CA is only in a key's chain
+    assert not admits(with_present_cas(options, loaded), alice)
+
+
+def test_openssl_gets_the_key_encrypted_in_a_file_that_is_gone_afterwards(monkeypatch):
+    passed = {}
+    original = ssl.SSLContext.load_cert_chain
+
+    def watched(context, path, **options):
+        passed[Path(path)] = Path(path).read_text()
+        original(context, path, **options)
+
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", watched)
+    load(TlsOptions("keys.jks", key_password="sesame"))
+
+    assert {text.splitlines()[0] for text in passed.values()} == {"-----BEGIN ENCRYPTED PRIVATE KEY-----"}
+    assert not any(path.exists() for path in passed)
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        (TlsOptions("keys.jks"), "ssl.key.password .* is missing"),
+        (TlsOptions("keys.jks", key_password="barley"), "ssl.key.password .* is wrong"),
+        (TlsOptions("keys.jks", key_password="a\0"), "NUL"),
+        (TlsOptions("trust.jks", key_password="barley"), "is it a truststore"),
+        (TlsOptions("keys.jks", key_password="sesame", ca="trust.jks"), "ssl.ca.password .* is missing"),
+    ],
+)
+def test_a_store_that_cannot_be_opened_is_refused_with_the_cause(options, cause):
+    with pytest.raises(BadCredentials, match=cause):
+        load(options)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("keytool") is None, reason="needs Java's keytool")
+def test_the_advice_on_a_real_jks_file_works_when_followed():
+    create = "keytool -genkeypair -keyalg EC -dname CN=node -storetype JKS -keystore old.jks"
+    subprocess.run([*create.split(), "-storepass", "sesame", "-keypass", "sesame"], check=True)
+    options = TlsOptions("old.jks", key_password="sesame")
+    with pytest.raises(BadCredentials, match="JKS") as refusal:
+        load(options)
+
+    (command,) = re.findall("`(.*)`", str(refusal.value))
+    subprocess.run(command, shell=True, input=b"sesame\n" * 3, check=True)
+    Path("store.p12").replace("old.jks")
+    assert load(options).own_certificate

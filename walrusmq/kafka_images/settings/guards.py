@@ -1,0 +1,223 @@
+"""Judges how a set-up is protected. A guess may cause a refusal, but it never discards what a source asks for.
+
+If any source asks for logins, TLS, ACLs or loopback, the merged set-up has that too, or the node doesn't start. Only
+our own settings may choose less.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from enum import Flag, auto
+from typing import NamedTuple
+
+from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, PROTOCOL_MAP
+from walrusmq.broker.settings.logins import MECHANISMS
+from walrusmq.broker.settings.protection import maps_to_protection
+from walrusmq.broker.settings.sources import SettingError
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES
+from walrusmq.broker.settings.value_types import LOOPBACK, PROTOCOLS
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted
+from walrusmq.kafka_images.settings.image import CLIENT_PORT
+from walrusmq.kafka_images.settings.ports import Port, ports_in, protocols_in
+from walrusmq.kafka_images.settings.protection import BETWEEN_NODES, CLIENT_AUTH
+from walrusmq.runtime.address import Address, is_loopback
+
+#: If one of these native settings is given, `BETWEEN_NODES` is the protocol of our internal port. In Kafka, it selects
+#: one of the listeners.
+OWN_PORTS = ("listen", "internal.listen", "join")
+ALLOW_EVERYONE = "allow.everyone.if.no.acl.found"
+
+_ABOUT_LISTENERS = re.compile(r"listener|ssl\.|sasl\.|tls\.|client\.(?:users|passwords)")
+_LISTS_USERS = re.compile(r"client\.(?:users|passwords)|listener\.name\..+\.sasl\.jaas\.config")
+
+
+class Guard(Flag):
+    """What keeps strangers from a port."""
+
+    LOGINS = auto()
+    TLS = auto()
+    CERTIFICATES = auto()
+    LOOPBACK = auto()
+
+
+_WORDS = {
+    Guard.LOGINS: "authentication",
+    Guard.TLS: "TLS",
+    Guard.CERTIFICATES: "client certificates",
+    Guard.LOOPBACK: "loopback",
+}
+
+
+class GuardedPort(NamedTuple):
+    """A port for clients, and the entry that asks for each of its guards."""
+
+    number: int
+    guards: dict[Guard, Entry | None]
+
+
+def asks_for_security(setup: KafkaSetup) -> bool:
+    """Whether Kafka's settings have an authorizer, or a part in a listener with TLS or logins."""
+    has_part = any(map(_ABOUT_LISTENERS.search, setup.entries))
+    return _authorizer(setup) is not None or (has_part and any(port.is_protected for port in ports_in(setup)))
+
+
+def may_be_protected(setup: KafkaSetup) -> bool:
+    """Whether the node may have logins, TLS or ACLs, from Kafka's settings or from ours."""
+    if _authorizer(setup) is not None or "authorizer" in setup.own or "listeners" in setup.own:
+        return True
+
+    ports = ports_in(setup) or ports_in(setup, "advertised.listeners")
+    gateway_protocol = setup.in_force("gateway.security.protocol").upper()
+    return gateway_protocol not in ("", PLAINTEXT) or any(port.is_protected for port in ports)
+
+
+def refuse_lost_guards(merged: KafkaSetup, sources: list[KafkaSetup], *, is_in_image: bool) -> None:
+    """Raise SettingError if the merged set-up lacks a protection that one of its sources asks for."""
+    if "authorizer" not in merged.own:
+        for source in sources:
+            _refuse_lost_acls(source, merged)
+
+    is_invalid = merged.has("listeners") and not ports_in(merged)  # `Settings.load` explains that
+    if "listeners" in merged.own or is_invalid:
+        return
+
+    ports = _client_ports(merged, merged)
+    if not ports and LISTEN not in merged.own:
+        default = Address(ALL_INTERFACES if is_in_image else LOOPBACK, CLIENT_PORT)
+        ports = [Port(LISTEN, default, PLAINTEXT, is_for_controllers=False)]
+    final = [_guarded(port, merged) for port in ports]
+
+    for source in (merged, *sources):
+        for cause, guard in _lost_guards(source, merged, final):
+            raise _refusal(cause, guard, merged)
+
+
+def _refuse_lost_acls(source: KafkaSetup, merged: KafkaSetup) -> None:
+    cause = _authorizer(source)
+    if cause is None:
+        return
+
+    if _authorizer(merged) is None:
+        raise merged.refusal(cause, "asks for ACLs, but would be ignored: remove it, or set WALRUS_AUTHORIZER=standard")
+    if source.in_force(ALLOW_EVERYONE).lower() == "false" and merged.in_force(ALLOW_EVERYONE).lower() == "true":
+        rival = merged.entries[ALLOW_EVERYONE]
+        raise merged.refusal(source.entries[ALLOW_EVERYONE], f"would lose to {rival.named}: remove one of them")
+
+
+def _authorizer(setup: KafkaSetup) -> Entry | None:
+    name = "authorizer" if "authorizer" in setup.entries else "authorizer.class.name"
+    return None if setup.text(name).lower() == "none" else setup.entries.get(name)
+
+
+def _lost_guards(source: KafkaSetup, merged: KafkaSetup, final: list[GuardedPort]) -> Iterator[tuple[Entry, Guard]]:
+    """Yield each entry of a source whose guard the final ports lack."""
+    asked = [_guarded(port, source) for port in _client_ports(source, merged) or _implied_ports(source, merged)]
+
+    # Some port must have each guard. A port on loopback may be missing, since that lets nobody in.
+    wishes = [(cause, guard) for port in asked for guard, cause in port.guards.items() if guard is not Guard.LOOPBACK]
+    if not ports_in(source):
+        wishes += _signs_of_guards(source)
+    for cause, wished in wishes:
+        if cause is not None and not any(guard in wished for port in final for guard in port.guards):
+            yield cause, wished
+
+    # Each port must be as closed as the source's port with its number, or else as one of the source's ports.
+    for port in final:
+        peers = [peer for peer in asked if peer.number == port.number] or asked
+        lacks = [
+            [(cause, guard) for guard, cause in peer.guards.items() if cause and guard not in port.guards]
+            for peer in peers
+        ]
+        yield from min(lacks, key=len, default=[])
+
+    if not final or not all(Guard.LOGINS in port.guards for port in final):
+        yield from ((cause, Guard.LOGINS) for cause in source.asking_for_logins)
+
+
+def _client_ports(setup: KafkaSetup, merged: KafkaSetup) -> list[Port]:
+    """The ports that a set-up opens for clients. One that our own ``listen`` opens is the user's choice."""
+    ports = _without_controllers(ports_in(setup), merged)
+    if LISTEN not in setup.own:
+        ports += [port._replace(name=LISTEN, protocol=PLAINTEXT) for port in ports_in(setup, LISTEN)]
+    return ports
+
+
+def _implied_ports(source: KafkaSetup, merged: KafkaSetup) -> list[Port]:
+    """For a source without listeners: those that it advertises, or else the merged ones with its own protocols."""
+    protocols = protocols_in(source)
+    borrowed = [port._replace(protocol=protocols.get(port.name, port.protocol)) for port in ports_in(merged)]
+    advertised = ports_in(source, "advertised.listeners") if "advertised.listeners" not in source.own else []
+
+    ports = _without_controllers(advertised or borrowed, merged)
+    return [port._replace(address=Address(ALL_INTERFACES, port.address.port)) for port in ports]
+
+
+def _without_controllers(ports: list[Port], merged: KafkaSetup) -> list[Port]:
+    """A source may leave it to another one, or to its image, to say which listener is the controller's."""
+    is_for_controllers = {"CONTROLLER": True} | {port.name: port.is_for_controllers for port in ports_in(merged)}
+    return [port for port in ports if not port.is_for_controllers and not is_for_controllers.get(port.name)]
+
+
+def _guarded(port: Port, setup: KafkaSetup) -> GuardedPort:
+    listing = setup.entries.get(LISTEN if port.name == LISTEN else "listeners")
+    cause = listing or setup.entries.get("advertised.listeners")
+    if port.name in protocols_in(setup) and (port.name != port.protocol or cause is None):
+        cause = setup.entries.get(PROTOCOL_MAP)
+
+    # A name such as SASL_HOST says nothing by itself: another source may have its protocol.
+    guards = dict.fromkeys(_guards_in(port.protocol) if port.protocol in PROTOCOLS else (), cause)
+    if is_loopback(port.address.host):
+        guards[Guard.LOOPBACK] = listing
+
+    names = [f"listener.name.{dotted(port.name)}.{CLIENT_AUTH}", f"tls.{dotted(port.name)}.client.auth"]
+    if port.protocol == "SSL":
+        names += [CLIENT_AUTH, "tls.client.auth"]
+    deciding = next(filter(setup.has, names), "")
+    if Guard.TLS in guards and deciding in setup.own:
+        guards[Guard.CERTIFICATES] = None  # the user's own choice satisfies every source
+    elif Guard.TLS in guards and setup.text(deciding).lower() == "required":
+        guards[Guard.CERTIFICATES] = setup.entries[deciding]
+    return GuardedPort(port.address.port, guards)
+
+
+def _guards_in(text: str) -> Guard:
+    """The guards of the protocols that a text mentions."""
+    logins = Guard.LOGINS if "SASL" in text.upper() else Guard(0)
+    return logins | Guard.TLS if "SSL" in text.upper() else logins
+
+
+def _signs_of_guards(source: KafkaSetup) -> list[tuple[Entry, Guard]]:
+    """The entries that ask for protection in a source without readable listeners. One guard of each is enough."""
+    signs = {"listeners": _guards_in(source.text("listeners"))}
+    if maps_to_protection(source.in_force(PROTOCOL_MAP)):
+        signs[PROTOCOL_MAP] = Guard.LOGINS | Guard.TLS
+    if not any(map(source.has, OWN_PORTS)):
+        signs[BETWEEN_NODES] = _guards_in(source.text(BETWEEN_NODES))
+    if (protocol := source.text("inter.broker.listener.name").upper()) in PROTOCOLS:
+        signs["inter.broker.listener.name"] = _guards_in(protocol)
+    if "java.security.auth.login.config" in source.text("opts") and source.has(MECHANISMS):
+        signs["opts"] = Guard.LOGINS
+
+    for name in source.entries:
+        if _LISTS_USERS.fullmatch(name):
+            signs[name] = Guard.LOGINS
+        elif name.endswith(".client.auth") and source.text(name).lower() == "required":
+            signs[name] = Guard.TLS
+
+    # The user has chosen a plaintext port, and ssl.client.auth may be meant as our native setting.
+    if source.has(LISTEN):
+        signs.pop(CLIENT_AUTH, None)
+    return [(source.entries[name], guard) for name, guard in signs.items() if guard and name in source.entries]
+
+
+def _refusal(cause: Entry, lost: Guard, merged: KafkaSetup) -> SettingError:
+    names = ("listeners", PROTOCOL_MAP, CLIENT_AUTH)
+    rivals = dict.fromkeys(merged.entries[name].named for name in names if name in merged.entries)
+    if "listeners" in merged.entries:
+        why = f"the ports come from {' and '.join(rivals)}, and lack that: remove what is left over, or"
+    else:
+        why = "no listener has that:"
+
+    wish = " or ".join(_WORDS[guard] for guard in lost)
+    return merged.refusal(cause, f"asks for {wish}, but {why} choose the ports with WALRUS_LISTENERS")
