@@ -54,6 +54,8 @@ class Feature(Enum):
 
     CLUSTER_SETTINGS = 9, "cluster settings"
     """The metadata has each node's profile, and one value of each cluster setting."""
+    DROPS = 9, "stops without a pause"
+    """An open segment can drop a follower, and a node can be marked as stopping."""
 
     def __init__(self, level: int, label: str) -> None:
         self.level = level

@@ -110,11 +110,13 @@ class OpenSegment:
     leader_epoch: int
     first_offset: int
     members: tuple[int, ...]
-    """The segment's replicas, with the leader first. They never change while the segment is open."""
+    """The segment's replicas, with the leader first. A follower can be dropped, but none is ever added."""
     is_synced: bool = False
     """Whether the members of a replicated segment sync before they acknowledge."""
     transactions: tuple[OpenTransaction, ...] = ()
     """The transactions that are open at the segment's first offset, the oldest first."""
+    dropped_members: tuple[int, ...] = ()
+    """Former followers. Each may have a prefix of the log, but has no say in where the segment ends."""
 
     @property
     def is_replicated(self) -> bool:

@@ -31,6 +31,7 @@ from walrusmq.broker.metadata.commands import (
     MarkAutomatic,
     MarkBalanced,
     MarkLeaving,
+    MarkStopping,
     NamedValue,
     RaiseFloors,
     RecordSnapshot,
@@ -180,9 +181,16 @@ def _mark_leaving(image: ImageState, index: int, command: MarkLeaving) -> None:
     _call_for_balancing(image, index)
 
 
+def _mark_stopping(image: ImageState, index: int, command: MarkStopping) -> None:
+    check_incarnation(image, command.node_id, command.incarnation)
+    node = image.nodes[command.node_id]
+    node.is_stopping = node.is_live
+
+
 def _end_session(image: ImageState, index: int, command: EndSession) -> None:
     check_incarnation(image, command.node_id, command.incarnation)
-    image.nodes[command.node_id].is_live = False
+    node = image.nodes[command.node_id]
+    node.is_live = node.is_stopping = False
 
 
 def _unregister_node(image: ImageState, index: int, command: UnregisterNode) -> None:
@@ -464,6 +472,7 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     MarkAutomatic: _mark_automatic,
     MarkBalanced: _mark_balanced,
     MarkLeaving: _mark_leaving,
+    MarkStopping: _mark_stopping,
     RemoveNode: remove_node,
     ClaimStore: _claim_store,
     BeginTurn: _begin_turn,

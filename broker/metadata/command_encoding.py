@@ -20,12 +20,14 @@ from walrusmq.broker.metadata.commands import (
     CreatePartitions,
     CreateTopic,
     DeleteTopic,
+    DropFollowers,
     EndSession,
     ForgetTails,
     MarkAutomatic,
     MarkBalanced,
     MarkCleaned,
     MarkLeaving,
+    MarkStopping,
     MoveLogStart,
     MoveSegment,
     RaiseFloors,
@@ -104,6 +106,8 @@ COMMAND_TYPES = (
     CommandType(40, MarkAutomatic, (7,)),
     CommandType(41, MarkBalanced, (8,)),
     CommandType(50, SetProfile, (9,)),
+    CommandType(60, DropFollowers, (9,)),
+    CommandType(61, MarkStopping, (9,)),
 )
 """A command's number is never reused."""
 

@@ -490,6 +490,32 @@ class MarkLeaving:
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
+class MarkStopping:
+    """Mark a node as about to stop. It gets no new segments, and leaders drop it. The mark ends with its session."""
+
+    node_id: int = field(Int32, "0+")
+    incarnation: int = field(Int64, "0+")
+
+
+@declared_struct
+class Drop:
+    """The followers to take out of one open segment, provided that ``min_members`` current members stay."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+    followers: list[int] = field(Array(Int32), "0+")
+    min_members: int = field(Int16, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class DropFollowers:
+    """Take followers out of open segments. A segment that is sealed or fenced by now is skipped."""
+
+    drops: list[Drop] = field(Array(Drop), "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
 class RemoveNode:
     """Like `UnregisterNode`, but the node is also taken out of all assigned nodes and holders.
 
@@ -534,6 +560,8 @@ Command = (
     | SetHolders
     | AssignPartition
     | MarkLeaving
+    | MarkStopping
+    | DropFollowers
     | CommandBatch
     | RemoveNode
     | ChangeAcls

@@ -120,6 +120,7 @@ class ClusterImage(ImageState):
         - RegisterNode: the incarnation.
         - CreateTopic, CreatePartitions, DeleteTopic: the TopicImage.
         - RolloverSegment: a RolledOver.
+        - DropFollowers: the keys of the partitions that it has changed.
         - MoveLogStart: the dropped segments.
         - CompactSegment, MoveSegment: the new segment, or None if compaction has emptied it.
         - AllocateProducerIds: the first id.

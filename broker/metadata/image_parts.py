@@ -51,6 +51,8 @@ class NodeImage:
     """None until the node has sent it at a level with `Feature.CLUSTER_SETTINGS`."""
     awaited: tuple[str, ...] = ()
     """The capabilities that a new node needs before it gets partitions to lead."""
+    is_stopping: bool = False
+    """Whether it is live, but hands over its work because it is about to stop."""
 
     def has_lost(self, loss: Loss, incarnation: int) -> bool:
         """Whether the node has had this loss, or a worse one, since that incarnation began."""

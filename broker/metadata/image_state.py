@@ -6,7 +6,7 @@ An *incarnation* is one registration of a node. The *members* of an open segment
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from walrusmq.broker.metadata.acls import Acls
 from walrusmq.broker.metadata.commands import (
@@ -88,6 +88,11 @@ class ImageState:
         node = self.nodes.get(node_id)
         return node is not None and node.is_live
 
+    def is_stopping(self, node_id: int) -> bool:
+        """See `NodeImage.is_stopping`."""
+        node = self.nodes.get(node_id)
+        return node is not None and node.is_stopping
+
     def is_current(self, node_id: int, incarnation: int) -> bool:
         """Whether this incarnation of the node hasn't ended."""
         node = self.nodes.get(node_id)
@@ -107,6 +112,17 @@ class ImageState:
         """The open segment's members that are live, and haven't registered again since the segment was opened."""
         members = zip(partition.open.members, partition.member_incarnations, strict=True)
         return [node_id for node_id, incarnation in members if self.is_current(node_id, incarnation)]
+
+    def can_drop(self, partition: PartitionImage, followers: Container[int], min_members: int) -> bool:
+        """Whether the open segment can go on without these followers.
+
+        A fenced segment can't, so every failover sees the final members. And with one member, it would have no fence.
+        """
+        if self.is_fenced(partition) or partition.open.leader in followers:
+            return False
+
+        staying = [node_id for node_id in self.current_members(partition) if node_id not in followers]
+        return len(staying) >= max(2, min_members)
 
     def trusted_members(self, partition: PartitionImage) -> list[int]:
         """The open segment's members, live or not, that have reported no loss of acknowledged records."""

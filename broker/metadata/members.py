@@ -18,7 +18,7 @@ def is_draining(image: ClusterImage, node_id: int) -> bool:
     """Whether the node should get nothing new to lead."""
     configs = image.node_configs
     text = configs.get(str(node_id), {}).get(DRAINING) or configs.get(ALL_NODES, {}).get(DRAINING)
-    return text is not None and Boolean().parse(text)
+    return image.is_stopping(node_id) or (text is not None and Boolean().parse(text))
 
 
 def possible_replicas(image: ClusterImage, factor: int) -> int:

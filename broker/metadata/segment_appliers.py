@@ -20,6 +20,7 @@ from walrusmq.broker.metadata.command_checks import (
 from walrusmq.broker.metadata.commands import (
     DERIVED_EPOCH,
     CompactSegment,
+    DropFollowers,
     ForgetTails,
     MarkCleaned,
     MoveLogStart,
@@ -46,7 +47,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.features import Feature
 from walrusmq.segments.rollover_reason import RolloverReason
-from walrusmq.segments.segment import OpenSegment, SealedSegment, merge_pieces, place_of
+from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, merge_pieces, place_of
 
 
 def _count_lost(image: ImageState, leader: int) -> None:
@@ -97,7 +98,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
         next_members=next_members,
         next_incarnations=incarnations_of(image, next_members),
         epoch_floor=epoch_floor,
-        absent_members=_absent(image, partition, old.members, command.members),
+        absent_members=_absent(image, partition, (*old.members, *old.dropped_members), command.members),
     )
 
     partition.assigned = image.intern(partition.assigned)
@@ -112,7 +113,7 @@ def _absent(
     image: ImageState, partition: PartitionImage, members: Sequence[int], holders: Sequence[int]
 ) -> tuple[int, ...]:
     """The members that aren't holders, while the segment lacks replicas. See `SealedSegment.absent_members`."""
-    wanted = max(len(partition.assigned), len(partition.open.members))
+    wanted = max(len(partition.assigned), len(partition.open.members) + len(partition.open.dropped_members))
     if not image.supports(Feature.BALANCED_PLACEMENT) or not 0 < len(holders) < wanted:
         return ()
     return image.intern(node_id for node_id in members if node_id not in holders)
@@ -138,6 +139,33 @@ def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment
     if command.next_members[:1] != [command.next_leader]:
         raise InvalidReplicaAssignment(f"the next leader must be the first of {command.next_members}")
     check_confirmed(image, command.confirmed_by, (*command.members, *command.next_members))
+
+
+def _drop_followers(image: ImageState, index: int, command: DropFollowers) -> list[PartitionKey]:
+    changed = []
+    for drop in command.drops:
+        topic = image.topics.get(drop.topic_id)
+        if topic is None or not 0 <= drop.partition < len(topic.partitions):
+            continue
+
+        partition = topic.partitions[drop.partition]
+        dropped = [node_id for node_id in partition.open.members if node_id in drop.followers]
+        if dropped and partition.open.id == drop.segment_id and image.can_drop(partition, dropped, drop.min_members):
+            _take_out(image, partition, dropped)
+            changed.append((topic.id, drop.partition))
+    return changed
+
+
+def _take_out(image: ImageState, partition: PartitionImage, followers: list[int]) -> None:
+    old = partition.open
+    members = zip(old.members, partition.member_incarnations, strict=True)
+    staying = {node_id: incarnation for node_id, incarnation in members if node_id not in followers}
+
+    dropped = image.intern([*old.dropped_members, *followers])
+    partition.open = replace(old, members=image.intern(staying), dropped_members=dropped)
+    partition.member_incarnations = image.intern(staying.values())
+    if partition.former_assigned:
+        partition.segments_changed()
 
 
 def _move_log_start(image: ImageState, index: int, command: MoveLogStart) -> tuple[SealedSegment, ...]:
@@ -315,6 +343,7 @@ def _forget_tails(image: ImageState, index: int, command: ForgetTails) -> None:
 
 SEGMENT_APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     RolloverSegment: _roll_over,
+    DropFollowers: _drop_followers,
     MoveLogStart: _move_log_start,
     CompactSegment: _compact_segment,
     MoveSegment: _move_segment,

@@ -70,6 +70,7 @@ class SavedNode:
     losses: list[int] = field(Array(Int64), "6+", ignorable=True)
     profile: NodeProfile | None = field(NodeProfile, "8+", nullable="8+", tag=10, default=None, ignorable=True)
     awaited: list[str] = field(Array(String), "8+", tag=11, ignorable=True)
+    is_stopping: bool = field(Bool, "8+", tag=0, ignorable=True)
 
 
 @declared_struct
@@ -115,6 +116,7 @@ class SavedOpenSegment:
     members: list[int] = field(Array(Int32), "0+")
     is_synced: bool = field(Bool, "6+", ignorable=True)
     transactions: list[CommandTransaction] = field(Array(CommandTransaction), "7+", ignorable=True)
+    dropped_members: list[int] = field(Array(Int32), "8+", tag=0, ignorable=True)
 
 
 @declared_struct
@@ -448,6 +450,7 @@ def _saved_node(node: NodeImage) -> SavedNode:
         highest_feature_level=node.highest_feature_level,
         is_live=node.is_live,
         is_leaving=node.is_leaving,
+        is_stopping=node.is_stopping,
         run_id=node.run_id,
         losses=list(node.losses),
         profile=node.profile,
@@ -465,6 +468,7 @@ def _node(saved: SavedNode) -> NodeImage:
         highest_feature_level=saved.highest_feature_level,
         is_live=saved.is_live,
         is_leaving=saved.is_leaving,
+        is_stopping=saved.is_stopping,
         run_id=saved.run_id,
         losses=tuple(saved.losses) or NO_LOSSES,
         profile=saved.profile,
@@ -557,6 +561,7 @@ def _topic(
             intern(last.members),
             last.is_synced,
             image_transactions(last.transactions) if last.transactions else (),
+            intern(last.dropped_members),
         )
 
         incarnations = intern(stored.member_incarnations)

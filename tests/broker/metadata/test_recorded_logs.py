@@ -56,6 +56,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         facts["pending_balance"] = image.pending_balance
     facts |= {f"value of {name}": value.text for name, value in image.cluster_values.items()}
     facts |= {f"node {node.id} awaits": node.awaited for node in image.nodes.values() if node.awaited}
+    facts |= {f"node {node.id} is stopping": True for node in image.nodes.values() if node.is_stopping}
     if image.store.snapshot_index:
         facts["store_snapshot_index"] = image.store.snapshot_index
     for topic in image.topics.values():
