@@ -115,11 +115,12 @@ def _lost_guards(source: KafkaSetup, merged: KafkaSetup, final: list[GuardedPort
     asked = [_guarded(port, source) for port in _client_ports(source, merged) or _implied_ports(source, merged)]
 
     # Some port must have each guard. A port on loopback may be missing, since that lets nobody in.
-    wishes = [(cause, guard) for port in asked for guard, cause in port.guards.items() if guard is not Guard.LOOPBACK]
+    wishes = [(cause, guard) for port in asked for guard, cause in port.guards.items() if cause]
     if not ports_in(source):
         wishes += _signs_of_guards(source)
     for cause, wished in wishes:
-        if cause is not None and not any(guard in wished for port in final for guard in port.guards):
+        is_met = any(guard in wished for port in final for guard in port.guards)
+        if not is_met and wished is not Guard.LOOPBACK:
             yield cause, wished
 
     # Each port must be as closed as the source's port with its number, or else as one of the source's ports.
@@ -166,7 +167,8 @@ def _guarded(port: Port, setup: KafkaSetup) -> GuardedPort:
         cause = setup.entries.get(PROTOCOL_MAP)
 
     # A name such as SASL_HOST says nothing by itself: another source may have its protocol.
-    guards = dict.fromkeys(_guards_in(port.protocol) if port.protocol in PROTOCOLS else (), cause)
+    of_protocol = _guards_in(port.protocol) if port.protocol in PROTOCOLS else Guard(0)
+    guards: dict[Guard, Entry | None] = dict.fromkeys(of_protocol, cause)
     if is_loopback(port.address.host):
         guards[Guard.LOOPBACK] = listing
 
