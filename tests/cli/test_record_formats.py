@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import bz2
+import csv
 import gzip
 import json
 import random
 import tarfile
 import tracemalloc
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.seeds import seeds
 
 from walrusmq.blocking import Admin
 from walrusmq.cli import main
@@ -42,7 +45,7 @@ def parse(data: bytes, syntax: Syntax, size: int = 1 << 18) -> list[InputRecord]
     [
         TABLE.encode(),
         TABLE.encode("utf-8-sig"),
-        TABLE.replace("\n", "\r\n").encode("utf-16"),
+        TABLE.replace("\n", "\r\n").replace("\r\nLee", "\nLee").encode("utf-16"),
         TABLE.replace(",", ";").replace("Ann;", "Ann,").encode(),
         ("sep=|\n" + TABLE.replace(",", "|").replace("Ann|", "Ann,")).encode(),
         ("Orders of May\n\n" + TABLE + "\n,,\n").encode(),
@@ -96,22 +99,20 @@ def test_decimal_commas_are_no_delimiter() -> None:
         (CSV, b"Ann,ann@example.com\nBob,bob@example.com\n", "line 1 looks like data"),
         (CSV, b"id;a\n1;2\n2;3\nGesamt;5\n", "line 4 looks like a row of totals"),
         (CSV, b"Our staff\nSaved, by Ann\nid,a,b\nx,y,z\nu,v,w\n", "add --header-line 3"),
-        (CSV, b",name\nx,Ann\ny,Bob\n", "no name for column 1: .*pandas"),
         (CSV, b"full name\nLee, Ann\nRay, Bob\n", "line 1 could be a title, or the header"),
         (CSV, b"full name\nAnn\nLee,Ann\nRay,Bob\n", "line 1 could be a title, or the header"),
-        (CSV, b"1,1\n2,milk\n", "add a first line that names the columns"),
+        (CSV, b"1,1\n2,milk\n", "--header-line 0"),
         (CSV, b"Our orders,,\nSaved,2024-01-31,\nid,a,b\n1,2,3\n", "line 2 looks like a title: add --header-line 3"),
         (CSV, b"Orders, May\nby Ann\nid,a,b\n1,2,3\n", "if line 1 is a title, add --header-line 3"),
         (CSV, b"Report,Orders\nid,a\n1,x\n2,y\n", "--header-line 2 if it is the header"),
         (CSV, b"Report,Orders\n,\nid,a\n1,x\n", "--header-line 3 if it is the header"),
         (CSV, b"Account:,Checking\n,\nid,a\nx,y\nu,v\n", "line 1 looks like a title"),
-        (CSV, b"id,\nann,vip\nbob,\n", "line 1 could be a title, .*name each column"),
+        (CSV, b"id,\nann,vip\nbob,\n", "line 1 could be a title, .*header of several, add --header-line 1"),
         (CSV, b"id,a\n,kg\n1,2\n2,3\n", "line 2 has text above a column of numbers, as units"),
         (CSV, b'id\ta\n1\t"big\n2\t5"\n', "line 2 has a quote that joins .*--no-quotes"),
         (JSON, b'{"a": 1}\n{"a":\n{"a": 3}\n{"a": 4}\n', "line 2 begins a value that is cut off"),
         (JSON, b'{"a": 1}\n{"a": 2\n\n', "line 2 begins a value that is cut off"),
         (JSON, b'{"a": "b\n{"a": 2}\n', "line 1 is cut off"),
-        (CSV, b"id,a,a\n1,2,3\n", "'a' twice"),
         (CSV, b"id,a\n1,2\nid,a\n", "repeats the header"),
         (CSV, b'id,a\n1,"2\n3,4\n', "line 2 has a quote that is never closed"),
         (CSV, b"id,a\n1,caf\xe9\n", "line 2 isn't UTF-8"),
@@ -347,3 +348,100 @@ def test_a_long_decimal_keeps_its_digits(run, name: str, schema: str) -> None:
     run("produce sums -i rows.csv --schema n")
     run(f'produce sums {{"n":{number}}} --schema n')
     assert run("consume sums").out.count(number) == 2
+
+
+PIECES = ["tea", "Zoë", "total", "1", ".5", " ", ",", ";", "\t", "|", '"', "'", "\\", "\n", "\r", "\r\n", "\u2028"]
+
+
+@pytest.mark.parametrize("seed", seeds(3, 100))
+def test_each_cell_that_the_csv_module_writes_comes_back(seed: int) -> None:
+    chance = random.Random(seed)
+    without_options = 0
+    for _ in range(150):
+        width = chance.randint(1, 5)
+        header = [
+            chance.choice(["", "id"]),
+            *chance.choices(["a", "a", "a_2", "column_1", "b c", ""], k=width - 1),
+            "z",
+        ]
+        rows = [
+            [str(number), *("".join(chance.choices(PIECES, k=chance.randrange(4))) for _ in range(width))]
+            for number in range(chance.randint(1, 40))
+        ]
+
+        dialect = chance.choice(["excel", "excel-tab", "unix"])
+        delimiter = chance.choice([csv.get_dialect(dialect).delimiter, ";", "|"])
+        ending = chance.choice(["\r\n", "\n", "\r"])
+        lines = []  # before Python 3.13, the writer quotes only the line breaks of its own terminator
+        writer = csv.writer(SimpleNamespace(write=lines.append), dialect, delimiter=delimiter, lineterminator="\r\n")
+        writer.writerows([header, *rows])
+        data = "".join(line[:-2] + ending for line in lines).encode(chance.choice(["utf-8", "utf-8-sig", "utf-16"]))
+
+        syntax = Syntax("t", format="csv")
+        try:
+            found = parse(data, syntax, chance.choice([3, 50, 5000]))
+            without_options += 1
+        except BadInput:
+            found = parse(data, syntax._replace(delimiter=delimiter, header_line=1, has_quotes=True))
+        assert [list(json.loads(sent.value).values()) for sent in found] == rows, data
+    assert without_options > 120
+
+
+@pytest.mark.parametrize(
+    ("data", "options", "last", "note"),
+    [
+        (b",a\n0,x\n", "", {"column_1": "0", "a": "x"}, "'column_1'"),
+        (b",0,1\n0,5,6\n", "", {"column_1": "0", "0": "5", "1": "6"}, "'column_1'"),
+        (b'"a" "b"\n"1" "x y" 2\n"2" "z" 3\n', "", {"column_1": "2", "a": "z", "b": "3"}, "'column_1'"),
+        (b"a,a,a_2\n1,2,3\n", "", {"a": "1", "a_3": "2", "a_2": "3"}, "'a_3'"),
+        (b"a,b,\n" + b"1,2,\n" * 40 + b"1,2,3\n", "", {"a": "1", "b": "2", "column_3": "3"}, "'column_3'"),
+        (b"land,2019,2020\rPeru,1,2\r", "", {"land": "Peru", "2019": "1", "2020": "2"}, "is the header"),
+        (b"word,n\ntoe,1\ntotal,\ntoy,2\n,\n", "", {"word": "toy", "n": "2"}, "only empty cells"),
+        (b"a\ncaf\xe9 \x80\n", "--encoding cp1252", {"a": "café €"}, ""),
+        (b"1990,1995\n1980,1984\n", "--header-line 0", {"column_1": "1980", "column_2": "1984"}, "'column_2'"),
+        (b"a,b\nx,1,2\ny,3,4\n", "--header-line 1", {"column_1": "y", "a": "3", "b": "4"}, "'column_1'"),
+        (b"a,b\n1,2\n3\n4,5,6\n", "--ragged", {"a": "4", "b": "5", "column_3": "6"}, "'column_3'"),
+        (b"a,b\n1,2\nTotal,2\n", "--skip-lines 3-", {"a": "1", "b": "2"}, ""),
+    ],
+)
+def test_a_table_goes_in_with_no_option_or_with_the_one_that_is_named(run, data, options, last, note) -> None:
+    Path("t.csv").write_bytes(data)
+    if options:
+        assert options in run("produce t -i t.csv", code=1).err
+
+    assert note in run(f"produce t -i t.csv {options}").err
+    assert json.loads(run("consume t --last 1").out) == last
+
+
+def test_an_option_that_is_wrong_or_would_be_ignored_is_refused(run) -> None:
+    Path("t.csv").write_text("a\n1\n")
+    wrong = ["--encoding hex", "--skip-lines 3-2", "--time-zone ../a", "--date-format %d%d", "--date-format DD.MM"]
+    for options in (*wrong, "--decimal ,", "--ragged --format lines"):
+        assert options.split()[0] in run(f"produce t -i t.csv {options}", code=2).err
+
+
+@pytest.mark.parametrize("name", SCHEMAS)
+def test_each_kind_of_schema_takes_what_pandas_and_r_write(run, name: str) -> None:
+    Path(name).write_text(SCHEMAS[name])
+    run(f"schemas register {name} --subject o")
+    Path("t.csv").write_text("id,n,paid,tip\nNA,3.0,1,.73\n8,1e+05,T,NA\n")
+
+    run("produce orders -i t.csv --schema o")
+    first, second = map(json.loads, run("consume orders").out.splitlines())
+    assert first == {"id": "NA", "n": 3, "paid": True, "tip": 0.73}
+    assert (second["n"], second["paid"], second.get("tip")) == (100_000, True, None)
+
+
+def test_a_protobuf_timestamp_gets_the_named_zone_and_keeps_its_nanoseconds(run) -> None:
+    imports = 'import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto";'
+    fields = "google.protobuf.Timestamp at = 1; google.protobuf.BoolValue ok = 2;"
+    Path("o.proto").write_text(f'syntax = "proto3"; {imports} message O {{ {fields} }}')
+    run("schemas register o.proto --subject o")
+    Path("t.csv").write_text("at,ok\n2020-07-01T09:30:00.123456789Z,1\n2020-07-01 9:30,0\n")
+
+    assert "--time-zone" in run("produce t -i t.csv --schema o", code=1).err
+    run("produce t -i t.csv --schema o --time-zone +02:00")
+    assert list(map(json.loads, run("consume t").out.splitlines())) == [
+        {"at": "2020-07-01T09:30:00.123456789Z", "ok": True},
+        {"at": "2020-07-01T07:30:00Z", "ok": False},
+    ]

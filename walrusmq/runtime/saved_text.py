@@ -42,13 +42,20 @@ class LineSplitter:
 
     Lines have no line ending and no byte order mark. UTF-16 and UTF-32 become UTF-8. Other bytes pass unchanged, even
     if they aren't UTF-8. Blank lines are kept. Run each generator to its end.
+
+    ``encoding`` is for text without a byte order mark. With ``keeps_ends``, lines keep their endings, and a CR alone
+    ends a line too.
     """
 
-    def __init__(self, max_line_bytes: int = MAX_LINE_BYTES) -> None:
+    def __init__(
+        self, max_line_bytes: int = MAX_LINE_BYTES, *, encoding: str | None = None, keeps_ends: bool = False
+    ) -> None:
         #: How many lines have been yielded, which is also the latest line's number.
         self.count = 0
         self._max_line_bytes = max_line_bytes
         self._start: bytes | None = b""  # held back until the encoding is known
+        self._given_encoding = encoding
+        self._keeps_ends = keeps_ends
         self._encoding = UTF_8
         self._decoder: codecs.IncrementalDecoder | None = None
         self._begun = bytearray()
@@ -65,10 +72,10 @@ class LineSplitter:
         """The first step of `feed`, for text that may not consist of lines. Raises UnreadableText."""
         if self._start is not None:
             self._start += chunk
-            encoding = _encoding(self._start, is_whole=is_last)
+            encoding = self._find_encoding(self._start, is_whole=is_last)
             if encoding is None:
                 return b""
-            chunk = self._start.removeprefix(_MARKS[encoding])
+            chunk = self._start.removeprefix(_MARKS.get(encoding, b""))
             self._start = None
             self._encoding = encoding
             self._decoder = None if encoding == UTF_8 else codecs.getincrementaldecoder(encoding)()
@@ -79,12 +86,22 @@ class LineSplitter:
         try:
             return self._decoder.decode(chunk, is_last).encode()
         except UnicodeDecodeError as error:
-            number = self.count + error.object[: error.start].decode(self._encoding).count("\n") + 1
+            number = self.count + error.object[: error.start].decode(self._encoding, "replace").count("\n") + 1
+            if self._encoding == self._given_encoding:
+                raise UnreadableText(f"line {number} isn't {self._encoding}: try another --encoding") from None
             raise UnreadableText(f"the text begins as {self._encoding}, but line {number} isn't valid in it") from None
+        except UnicodeError:
+            raise UnreadableText(f"the text isn't {self._encoding}: try another --encoding") from None
+
+    def _find_encoding(self, start: bytes, *, is_whole: bool) -> str | None:
+        if self._given_encoding is None or start.startswith(tuple(_MARKS.values())):
+            return _encoding(start, is_whole=is_whole)
+        may_become_mark = not is_whole and any(mark.startswith(start) for mark in _MARKS.values())
+        return None if may_become_mark else self._given_encoding
 
     def split(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
         """The second step of `feed`: yield the lines of what `as_utf8` has returned. Raises UnreadableText."""
-        *ends, rest = data.split(b"\n")
+        *ends, rest = self._cut_after_ends(data) if self._keeps_ends else data.split(b"\n")
         yield from map(self._line, ends)
         self._begun += rest
         if len(self._begun) > self._max_line_bytes + len(b"\r"):
@@ -93,11 +110,19 @@ class LineSplitter:
         if is_last and self._begun:
             yield self._line(b"")
 
+    def _cut_after_ends(self, data: bytes) -> list[bytes]:
+        """The last piece is unfinished. It may end in a CR, since the next chunk may begin with its LF."""
+        if self._begun.endswith(b"\r"):
+            data = bytes([self._begun.pop()]) + data
+
+        pieces = data.splitlines(keepends=True)
+        return [*pieces, b""] if not data or data.endswith(b"\n") else pieces
+
     def _line(self, end: bytes) -> bytes:
         if self._begun:
             end = b"".join((self._begun, end))
             self._begun.clear()
-        line = end.removesuffix(b"\r")
+        line = end if self._keeps_ends else end.removesuffix(b"\r")
         if len(line) > self._max_line_bytes:
             raise self._too_long()
         self.count += 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import Flag, auto
 from typing import Any, NamedTuple, Self
 
 
@@ -32,11 +33,32 @@ class Problem:
     way_out: str
 
 
+class FieldKind(Flag):
+    """The types that a table writes in different ways. A union has several."""
+
+    TEXT = auto()
+    BOOLEAN = auto()
+    INTEGER = auto()
+    FLOAT = auto()
+    DECIMAL = auto()
+    """Any finite number."""
+    DATE = auto()
+    TIME = auto()
+    TIMESTAMP = auto()
+    LOCAL_TIMESTAMP = auto()
+    OTHER = auto()
+    """Such as an array, which a cell has as JSON."""
+
+
 class FieldForm(NamedTuple):
     """What a field takes in JSON, as far as that decides how to read a table's cell."""
 
-    is_text: bool
+    kinds: FieldKind
     is_nullable: bool
+    symbols: tuple[str, ...] = ()
+    """Those of an enum."""
+    units_per_second: int = 0
+    """For a timestamp that may be given as a number."""
 
 
 class Schema(ABC):

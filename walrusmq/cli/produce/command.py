@@ -6,7 +6,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -16,6 +16,7 @@ from walrusmq.cli.consume.record_lines import unescaped
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, count, show_result, tell
 from walrusmq.cli.parsing.paths import ExpandedFile
+from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import Deliveries, sending
 from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
@@ -49,10 +50,13 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
     return tuple((name, os.fsencode(value)) for name, _, value in pairs)
 
 
-def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
-    if text is not None and (len(unescaped(text)) != 1 or unescaped(text) in '"\r\n'):
-        raise click.BadParameter(r"it must be one character other than a quote, such as ; or \t")
-    return text and unescaped(text)
+def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
+    try:
+        if text is not None:
+            b"text".decode(text, "replace")
+    except (LookupError, ValueError):
+        raise click.BadParameter("it must be the name of an encoding, such as cp1252, latin-1 or shift_jis") from None
+    return text
 
 
 @command("produce", examples=EXAMPLES)
@@ -79,9 +83,8 @@ def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str |
     help="The input's format. json takes an array apart. Default: by the file's name, or lines.",
 )
 @click.option("--key-field", "--key-column", metavar="NAME", help="The JSON field or CSV column with the key.")
-@click.option("--delimiter", callback=_delimiter, metavar="CHARACTER", help="For CSV. Default: found in the file.")
-@click.option("--header-line", type=click.IntRange(1), metavar="N", help="For CSV. Default: the first after any title.")
-@click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells.")
+@click.option("--encoding", callback=_encoding, metavar="NAME", help="The input's encoding, such as cp1252.")
+@csv_options
 @click.option("--file", type=ExpandedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read a dump of a topic, unless --format is given. Print JSON.")
@@ -112,9 +115,7 @@ async def produce(
     records: BinaryIO | None,
     chosen_format: str | None,
     key_field: str | None,
-    delimiter: str | None,
-    header_line: int | None,
-    has_quotes: bool | None,
+    encoding: str | None,
     file: BinaryIO | None,
     tombstone: bool,
     as_json: bool,
@@ -125,6 +126,7 @@ async def produce(
     schema: str | None,
     message: str | None,
     bootstrap: str,
+    **for_csv: Any,
 ) -> None:
     """Send records to a topic.
 
@@ -153,12 +155,12 @@ async def produce(
         format=chosen_format or by_name,
         is_chosen=chosen_format is not None,
         key_field=key_field,
-        delimiter=delimiter,
-        header_line=header_line,
-        has_quotes=has_quotes,
+        encoding=encoding,
+        **for_csv,
     )
 
     _check_format(syntax, has_input=has_input, has_key=key is not None)
+    refuse_unused(for_csv, is_csv=syntax.format == "csv", has_schema=schema is not None)
     if key_separator and (key is not None or file or tombstone or syntax.as_json or syntax.format != "lines"):
         raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone, JSON or CSV input")
     if (content_only or repartition or missing_value) and not syntax.as_json:
@@ -211,8 +213,8 @@ def _check_format(syntax: Syntax, *, has_input: bool, has_key: bool) -> None:
         raise click.UsageError("--format is for --input or standard input")
     if syntax.key_field is not None and (has_key or syntax.as_json or syntax.format == "lines"):
         raise click.UsageError("--key-field needs --format json, jsonl or csv, and can't go with --key or --json")
-    if (syntax.delimiter or syntax.header_line or syntax.has_quotes is not None) and syntax.format != "csv":
-        raise click.UsageError("--delimiter, --header-line and --quotes need --format csv")
+    if syntax.encoding and not has_input:
+        raise click.UsageError("--encoding is for --input or standard input")
 
 
 def _from_argument(text: str, separator: str) -> InputRecord:
@@ -245,7 +247,7 @@ async def _send_input(
 
     source = Input(stream.fileno())
     is_plain = not (file or syntax.as_json or syntax.separator or syntax.encode or syntax.format != "lines")
-    needed = 0 if is_plain and not source.is_gzip_file() else await source.check(syntax, fit)
+    needed = 0 if is_plain and not syntax.encoding and not source.is_gzip_file() else await source.check(syntax, fit)
 
     reader = RecordReader(syntax, note=lambda text: tell(text, err=True))
     records = 0

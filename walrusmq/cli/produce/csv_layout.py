@@ -7,18 +7,26 @@ import re
 from collections import Counter
 from contextlib import suppress
 from enum import IntEnum, auto
+from itertools import pairwise
 from typing import Literal
 
 from walrusmq.runtime.saved_text import UnreadableText
 
 DELIMITERS = ",;\t|"
-NO_VALUES = frozenset(("", "na", "n/a", "#n/a", "nan", "null", "none", "\\n", "-", "?"))
+NO_VALUES = frozenset(("", "na", "n/a", "#n/a", "<na>", "nan", "nat", "null", "none", "\\n", "-", "?"))
 """How programs write a missing value, in lower case. Among numbers, these are neither a unit nor a label."""
 
 _NUMBER_OR_DATE = re.compile(r"[-+]?\.?[0-9][0-9.,:/ TZ+-]*+(?:[eE][-+]?[0-9]{1,3})?")
 _ADDRESS = re.compile(r"[\w.+-]++@[\w-]++\.\S++|https?://\S++")
 _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
+_PERIOD = re.compile(r"(?:1[89]|2[01])[0-9]{2}(?:[-/][0-9]{2}){0,2}")
+_QUOTED_WORDS = re.compile(r'"[^"]*+"(?: "[^"]*+")++\s*+')
 
+MAX_YEARS_APART = 10
+"""Two numbers that are further apart don't look like the years of neighbouring columns."""
+
+Lines = list[tuple[int, str]]
+"""Lines with their numbers and their endings."""
 Quoting = Literal[0, 3]
 """``csv.QUOTE_MINIMAL`` or ``csv.QUOTE_NONE``."""
 
@@ -47,30 +55,57 @@ def is_data(cell: str) -> bool:
     return classify(cell) is Kind.NUMBER or _ADDRESS.fullmatch(cell) is not None
 
 
-def is_subtotal(cells: list[str]) -> bool:
-    """Whether a row that isn't empty has the label of a total and lacks cells. That is no data anywhere in a file."""
-    texts = [*filter(None, map(str.strip, cells))]
-    return len(texts) < len(cells) and _TOTAL.fullmatch(texts[0]) is not None
-
-
 class Sample:
-    """The first rows of a file, split at one delimiter. Its first line has the number ``start``."""
+    """The first rows of a file, split at one delimiter."""
 
-    def __init__(self, lines: list[str], start: int, delimiter: str, quoting: Quoting) -> None:
+    def __init__(self, lines: Lines, delimiter: str, quoting: Quoting) -> None:
         self._rows: dict[int, list[Kind]] = {}
         """The cells of each row with text, by the line where it begins."""
-        reader = csv.reader(lines, delimiter=delimiter, quoting=quoting)
-        line = start
+        self._texts: dict[int, list[str]] = {}
+        reader = csv.reader((text for _, text in lines), delimiter=delimiter, quoting=quoting)
+        read = 0
         with suppress(csv.Error):  # reading the file reports it, with its line
             for cells in reader:
                 if any(map(str.strip, cells)):
+                    line, _ = lines[read]
+                    self._texts[line] = [cell.strip() for cell in cells]
                     self._rows[line] = [*map(classify, cells)]
-                line = start + reader.line_num
+                read = reader.line_num
 
         widths = Counter(map(len, self._rows.values()))
         rows, width = max(((rows, width) for width, rows in widths.items() if width > 1), default=(0, 1))
         self.shape = (rows, width) if rows > 1 or rows >= max(widths[1], 1) else (0, 1)
         """How many rows have the most usual number of cells above one, and that number. Without such rows, (0, 1)."""
+
+    def _rows_below(self, line: int) -> list[list[str]]:
+        return [cells for at, cells in self._texts.items() if at > line]
+
+    def count_used_columns(self, line: int) -> int:
+        """The number of the last column that has text below this line."""
+        return max((at for cells in self._rows_below(line) for at, cell in enumerate(cells, 1) if cell), default=0)
+
+    def may_have_row_names(self, line: int) -> bool:
+        """Whether each row has one cell more than this line, and a first cell of its own. R writes tables so."""
+        rows = self._rows_below(line)
+        width = len(self._texts.get(line, [])) + 1
+        names = {cells[0] for cells in rows if len(cells) == width}
+        return len(names) == len(rows) and self.count_used_columns(line) == width
+
+    def has_series_of_names(self, line: int) -> bool:
+        """Whether the numbers in this line name their columns: years or dates in order, or pandas' 0, 1, 2."""
+        cells = self._texts.get(line, [])
+        if cells == ["", *map(str, range(len(cells) - 1))]:
+            return True
+
+        columns = [at for at, cell in enumerate(cells) if is_data(cell)]
+        series = [cells[at] for at in columns]
+        if len(series) < 2 or not all(map(_PERIOD.fullmatch, series)):
+            return False
+
+        is_in_order = sorted(set(series)) in (series, series[::-1])
+        is_close = all(abs(int(one[:4]) - int(other[:4])) <= MAX_YEARS_APART for one, other in pairwise(series))
+        below = [row[at] for row in self._rows_below(line) for at in columns if at < len(row) and row[at]]
+        return is_in_order and is_close and 2 * sum(bool(_PERIOD.fullmatch(cell)) for cell in below) < len(below)
 
     def find_names_below(self, line: int) -> int | None:
         """The first row below this one that is more likely to be the header."""
@@ -95,9 +130,12 @@ class Sample:
         return max((column.count(Kind.NUMBER) for column in columns), default=0)
 
 
-def find_delimiter(lines: list[str], quoting: Quoting) -> str:
+def find_delimiter(lines: Lines, quoting: Quoting) -> str:
     """The delimiter that gives the most rows of one width. Raises UnreadableText if two are equally good."""
-    shapes = {delimiter: Sample(lines, 1, delimiter, quoting).shape for delimiter in DELIMITERS}
+    if lines and quoting != csv.QUOTE_NONE and _QUOTED_WORDS.fullmatch(lines[0][1]):
+        return " "  # R's write.table
+
+    shapes = {delimiter: Sample(lines, delimiter, quoting).shape for delimiter in DELIMITERS}
     best, *others = (delimiter for delimiter in DELIMITERS if shapes[delimiter] == max(shapes.values()))
     if others and shapes[best][0]:
         raise UnreadableText(f"the delimiter could be {best!r} or {others[0]!r}: add --delimiter")
@@ -110,6 +148,7 @@ class Footers:
     def __init__(self) -> None:
         self._first_kinds: set[Kind] = set()
         self._has_lone_cells = False
+        self._sparse_columns: set[int] = set()
 
     def is_usual(self, cells: list[str]) -> bool:
         """A quick test that spares most rows the others: the row is full, and begins as an earlier one did."""
@@ -120,6 +159,19 @@ class Footers:
         """Note a row that is data."""
         self._first_kinds.add(classify(cells[0]))
         self._has_lone_cells = self._has_lone_cells or not any(map(str.strip, cells[1:]))
+        self._sparse_columns.update(at for at, cell in enumerate(cells) if not cell.strip())
+
+    def is_subtotal(self, cells: list[str]) -> bool:
+        """Whether a row that isn't empty is a total, even if data follows. In a list of words, "total" is just one."""
+        label, *others = filter(None, map(str.strip, cells))
+        blanks = {at for at, cell in enumerate(cells) if not cell.strip()}
+        if not blanks or not self._first_kinds or not _TOTAL.fullmatch(label):
+            return False
+        if self._first_kinds == {Kind.NUMBER}:
+            return True
+
+        has_sum = Kind.NUMBER in map(classify, others)
+        return has_sum and not label.islower() and not blanks <= self._sparse_columns
 
     def could_be_one(self, cells: list[str], *, follows_gap: bool) -> bool:
         """Whether a row that isn't empty looks like a footer, should it be the last."""

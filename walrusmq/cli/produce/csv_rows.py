@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import csv
-import json
 import re
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import NoReturn
 
 from walrusmq.cli.parsing.commands import count
+from walrusmq.cli.produce.csv_columns import Columns, Row
 from walrusmq.cli.produce.csv_layout import (
     DELIMITERS,
     Footers,
@@ -19,11 +18,9 @@ from walrusmq.cli.produce.csv_layout import (
     classify,
     find_delimiter,
     is_data,
-    is_subtotal,
 )
 from walrusmq.runtime.saved_text import UnreadableText
-from walrusmq.schemas.json_text import read_exactly, shown
-from walrusmq.schemas.schema import FieldForm
+from walrusmq.schemas.json_text import shown
 
 SAMPLE_LINES = 30
 """How many lines with text are held back to find the delimiter and the header."""
@@ -36,18 +33,25 @@ EXPORTS = {
     "Kafka UI": {"Value", "Offset", "Partition", "Key"},
 }
 """The columns that show a topic's export. Such CSV files don't have the records' bytes."""
+NO_QUOTES = ". If quotes are just text, add --no-quotes"
 
 _DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?')
-_INTEGER = re.compile(r"[-+]?[0-9]{1,40}")
-
-Row = dict[str, str]
 
 
 class CsvReader:
-    """Reads rows. ``header_line`` and ``delimiter`` are found unless they are given. ``note`` hears of a title."""
+    """Reads rows. ``header_line`` and ``delimiter`` are found unless they are given.
+
+    A ``header_line`` of 0 means that there is no header. ``note`` hears of what isn't sent, and of made-up names.
+    """
 
     def __init__(
-        self, delimiter: str | None, header_line: int | None, note: Callable[[str], None], *, has_quotes: bool | None
+        self,
+        delimiter: str | None,
+        header_line: int | None,
+        note: Callable[[str], None],
+        *,
+        has_quotes: bool | None,
+        is_ragged: bool,
     ) -> None:
         self.line = 0
         """Where the latest row begins."""
@@ -55,6 +59,7 @@ class CsvReader:
         self._header_line = header_line
         self._note = note
         self._has_quotes = has_quotes
+        self._is_ragged = is_ragged
         self._quoting: Quoting = csv.QUOTE_NONE if has_quotes is False else csv.QUOTE_MINIMAL
 
         self._sample: list[tuple[int, str]] | None = []
@@ -63,14 +68,19 @@ class CsvReader:
         self._begun: list[str] = []
         self._begun_characters = 0
 
-        self._start = Sample([], 1, ",", self._quoting)
+        self._start = Sample([], ",", self._quoting)
         self._follows_gap = False
         self._title_line = 0
         self._title: list[str] = []
         """The cells of the title's last line."""
 
         self._names: list[str] = []
+        """The header as the file has it."""
+        self._columns = Columns([], note)
+        self._max_width = 0
+        """The header's width with the empty cells at its end."""
         self._names_line = 0
+        self._has_empty_rows = False
         self._has_spaces = False
         self._has_rows = False
         self._footers = Footers()
@@ -79,21 +89,22 @@ class CsvReader:
         csv.field_size_limit(MAX_ROW_CHARACTERS)
 
     def parse(self, number: int, content: bytes) -> Iterator[Row]:
-        """Yield the rows that this line completes. Raises UnreadableText."""
+        """Yield the rows that this line, with its ending, completes. Raises UnreadableText."""
         try:
             line = content.decode()
         except UnicodeDecodeError:
-            raise UnreadableText(f"line {number} isn't UTF-8: save the file as CSV UTF-8") from None
+            example = "latin-1" if "\ufffd" in content.decode("cp1252", "replace") else "cp1252"
+            raise UnreadableText(f"line {number} isn't UTF-8: name its encoding, as in --encoding {example}") from None
 
         if number < (self._header_line or 0):
             return
-        if number == 1 and (declared := _DECLARED_DELIMITER.fullmatch(line)):
+        if number == 1 and (declared := _DECLARED_DELIMITER.fullmatch(line.rstrip("\r\n"))):
             self._delimiter = self._delimiter or declared[1]
         elif self._sample is None:
             yield from self._rows(number, line)
         elif self._sample or line.strip():
             self._sample.append((number, line))
-            self._sampled_lines += bool(line.strip(DELIMITERS + " "))
+            self._sampled_lines += bool(line.strip(DELIMITERS + " \r\n"))
             self._sampled_characters += len(line) + SAMPLE_LINES  # empty lines take room too
             if self._sampled_lines >= SAMPLE_LINES or self._sampled_characters > MAX_ROW_CHARACTERS:
                 yield from self._read_sample()
@@ -103,17 +114,18 @@ class CsvReader:
         yield from self._read_sample()
 
         if self._begun:
-            raise UnreadableText(f"line {self.line} has a quote that is never closed{self._advise_on_quotes()}")
+            raise UnreadableText(f"line {self.line} has a quote that is never closed{NO_QUOTES}")
         if self._title_line and not self._has_rows:
             raise UnreadableText(f"line {self._title_line} looks like a title, and no rows follow: add --header-line")
         if self._header_line and not self._names:
             raise UnreadableText(f"there is no header in line {self._header_line}")
 
         if self._footer:
-            self._refuse_footer(self._footer[0][0])
+            first, _ = self._footer[0]
+            self._refuse_footer(first, f"{first}-")
 
-    def _refuse_footer(self, line: int) -> NoReturn:
-        advice = f"remove it, or add --header-line {self._names_line} to send every row below the header"
+    def _refuse_footer(self, line: int, lines: str) -> NoReturn:
+        advice = f"add --skip-lines {lines} to leave it out, or --header-line {self._names_line} to send every row"
         raise UnreadableText(f"line {line} looks like a row of totals or a footer: {advice}")
 
     def _read_sample(self) -> Iterator[Row]:
@@ -122,9 +134,8 @@ class CsvReader:
 
         sample = self._sample
         self._sample = None
-        lines = [line for _, line in sample]
-        self._delimiter = self._delimiter or find_delimiter(lines, self._quoting)
-        self._start = Sample(lines, sample[0][0] if sample else 1, self._delimiter, self._quoting)
+        self._delimiter = self._delimiter or find_delimiter(sample, self._quoting)
+        self._start = Sample(sample, self._delimiter, self._quoting)
 
         for number, line in sample:
             yield from self._rows(number, line)
@@ -135,53 +146,72 @@ class CsvReader:
             return
 
         has_text = any(map(str.strip, cells))
+        if has_text and not self._names and self._header_line == 0:
+            self._name_columns([""] * len(cells), len(cells))
+
         if has_text and not self._names:
-            self._take_header(cells)
+            self._take_header(cells, is_quoted=line.startswith('"') and line.rstrip().endswith('"'))
         elif has_text:
-            self._check_row(cells)
+            self._check_width(cells)
+            self._check_is_data(cells)
             self._has_rows = True
-            yield from self._hold_footer(cells[: len(self._names)])
+            yield from self._hold_footer(cells)
+        elif self._names and line.strip(" \r\n") and not self._has_empty_rows:
+            self._has_empty_rows = True
+            self._note(f"Line {self.line} has only empty cells. Such rows aren't sent.")
         self._follows_gap = not has_text
 
-    def _check_row(self, cells: list[str]) -> None:
+    def _check_width(self, cells: list[str]) -> None:
         width = len(self._names)
+        if self._is_ragged or (len(cells) >= width and not any(map(str.strip, cells[self._max_width :]))):
+            return
+
+        advice = f"add --ragged if rows differ in length, or --skip-lines {self.line}"
+        if not self._has_rows and self._header_line is None:
+            below = self._start.find_names_below(self._names_line) or self.line
+            advice = f"if line {self._names_line} is a title, add --header-line {below}. Otherwise {advice}"
+            if self._start.may_have_row_names(self._names_line):
+                advice += f". If each row begins with its own name, add --header-line {self._names_line}"
+        if self._may_lack_quotes:
+            advice += NO_QUOTES
+        raise UnreadableText(f"line {self.line} has {count(len(cells), 'cell')}, but the header has {width}: {advice}")
+
+    def _check_is_data(self, cells: list[str]) -> None:
+        first, *others = self._names
+        is_repeated = (
+            cells[0].strip("\ufeff ") == first and [cell.strip() for cell in cells[1 : len(others) + 1]] == others
+        )
+        if is_repeated and (self._header_line is None or others):  # a list of words may well have its own heading
+            advice = "" if others else f", or --header-line {self._names_line} if it is data"
+            raise UnreadableText(f"line {self.line} repeats the header: add --skip-lines {self.line}{advice}")
+
         may_be_header = not self._has_rows and self._header_line is None
-        if len(cells) < width or any(map(str.strip, cells[width:])):
-            advice = f"check its quotes and delimiters{self._advise_on_quotes()}"
-            if may_be_header:
-                below = self._start.find_names_below(self._names_line) or "N"
-                advice = f"if line {self._names_line} is a title, add --header-line {below}"
-            found = count(len(cells), "cell")
-            raise UnreadableText(f"line {self.line} has {found}, but the header has {width}: {advice}")
-
-        if cells[0].strip("\ufeff ") == self._names[0] and [cell.strip() for cell in cells[1:width]] == self._names[1:]:
-            raise UnreadableText(f"line {self.line} repeats the header: remove it")
-
         needed_numbers = 1 if self._follows_gap else 2  # a gap is a hint itself
         if may_be_header and self._start.count_numbered(self.line) >= needed_numbers:
             raise UnreadableText(
-                f"line {self.line} has text above a column of numbers, as units or a header have: remove it, "
-                f"or add --header-line {self.line} if it is the header, "
+                f"line {self.line} has text above a column of numbers, as units or a header have: "
+                f"add --skip-lines {self.line}, or --header-line {self.line} if it is the header, "
                 f"or --header-line {self._names_line} if it is data"
             )
 
     def _hold_footer(self, cells: list[str]) -> Iterator[Row]:
         """Yield this row and those held back, unless they could all be the file's footer."""
-        if not self._footer and self._footers.is_usual(cells):
-            yield dict(zip(self._names, cells, strict=True))
+        named = cells if any(map(str.strip, cells[len(self._names) :])) else cells[: len(self._names)]
+        if not self._footer and self._footers.is_usual(named):
+            yield self._columns.name_cells(named)
             return
 
-        self._footer.append((self.line, cells))
+        self._footer.append((self.line, named))
         is_guessing = self._header_line is None and len(self._footer) <= MAX_FOOTER_ROWS
-        if is_guessing and self._footers.could_be_one(cells, follows_gap=self._follows_gap):
-            if is_subtotal(cells):
-                self._refuse_footer(self.line)
+        if is_guessing and self._footers.could_be_one(named, follows_gap=self._follows_gap):
+            if self._footers.is_subtotal(named):
+                self._refuse_footer(self.line, str(self.line))
             return
 
         for line, held in self._footer:
             self.line = line
             self._footers.learn(held)
-            yield dict(zip(self._names, held, strict=True))
+            yield self._columns.name_cells(held)
         self._footer.clear()
 
     def _cells(self, number: int, line: str) -> list[str] | None:
@@ -200,7 +230,7 @@ class CsvReader:
             self._begun.append(line)
         elif self._begun:
             self._check_joined_lines(line)
-            cells = self._split("\n".join([*self._begun, line]))
+            cells = self._split("".join([*self._begun, line]))
             self._begun.clear()
         return cells
 
@@ -217,9 +247,7 @@ class CsvReader:
         except csv.Error as error:
             if str(error) == "unexpected end of data":
                 return None
-            cause = "a CR within it" if "new-line" in str(error) else "text after a closing quote"
-            advice = self._advise_on_quotes()
-            raise UnreadableText(f"line {self.line} isn't valid CSV: it has {cause}{advice}") from None
+            raise UnreadableText(f"line {self.line} has text after a closing quote{NO_QUOTES}") from None
 
     def _check_joined_lines(self, last: str) -> None:
         """Many programs write TSV without quotes. A cell that happens to begin with one would swallow rows."""
@@ -234,10 +262,7 @@ class CsvReader:
     def _may_lack_quotes(self) -> bool:
         return self._delimiter == "\t" and self._has_quotes is None
 
-    def _advise_on_quotes(self) -> str:
-        return ". If quotes are just text, add --no-quotes" if self._may_lack_quotes else ""
-
-    def _take_header(self, cells: list[str]) -> None:
+    def _take_header(self, cells: list[str], *, is_quoted: bool) -> None:
         names = [cell.strip() for cell in cells]
         while not names[-1]:
             names.pop()
@@ -254,16 +279,28 @@ class CsvReader:
             raise UnreadableText(
                 f"line {self._title_line} could be a title, or the header of one column whose cells contain "
                 f"{self._delimiter!r}: add --header-line {self._start.find_names_below(self.line) or self.line}, "
-                "or a --delimiter that the cells don't contain. If it is the header of several, name each column"
+                "or a --delimiter that the cells don't contain. "
+                f"If it is the header of several, add --header-line {self._title_line}"
             )
+
+        used = min(self._start.count_used_columns(self.line), len(cells))
+        names += [""] * (used - len(names))
         if self._header_line is None:
             self._check_is_header(names)
-        self._check_names(names)
 
-        self._names = names
-        self._names_line = self.line
+        is_surely_header = self._header_line or (is_quoted and not self._start.find_names_below(self.line))
+        if is_surely_header and not self._is_ragged and self._start.may_have_row_names(self.line):
+            names.insert(0, "")
+
+        self._name_columns(names, max(len(names), len(cells)))
         if self._title_line:
             self._note(f"Line {self.line} is the header ({shown(names[0])}, ...). The text above it isn't sent.")
+
+    def _name_columns(self, names: list[str], max_width: int) -> None:
+        self._names = names
+        self._columns = Columns(names, self._note)
+        self._max_width = max_width
+        self._names_line = self.line
 
     def _may_title_be_header(self) -> bool:
         """Whether the line above could name the only column, so that this one would be a row."""
@@ -287,47 +324,13 @@ class CsvReader:
 
         datum = next(filter(is_data, names), None)
         below = self._start.find_names_below(self.line)
-        if below and (datum or "" in names):
-            raise UnreadableText(f"{place} looks like a title: add --header-line {below} if that line is the header")
-        if names[0].endswith(":") and not names[-1].endswith(":"):
+        is_label = names[0].endswith(":") and not names[-1].endswith(":")
+        is_mostly_blank = 2 * names.count("") > len(names)
+        if is_label or is_mostly_blank or (below and (datum or "" in names)):
             raise UnreadableText(f"{place} looks like a title: add --header-line {below or 'N'}. {anyway}")
-        if datum:
-            advice = "add a first line that names the columns, or send each line as it is with --format lines"
+
+        if datum and not self._start.has_series_of_names(self.line):
+            advice = "add --header-line 0 if there is no header"
             raise UnreadableText(f"{place} looks like data, since it has {shown(datum)}: {advice}. {anyway}")
-
-    def _check_names(self, names: list[str]) -> None:
-        place = f"line {self.line}"
-        if "" in names:
-            advice = "name or remove that column (in pandas, with index=False), or add --header-line if this is a title"
-            raise UnreadableText(f"{place} has no name for column {names.index('') + 1}: {advice}")
-
-        name, times = Counter(names).most_common(1)[0]
-        if times > 1:
-            raise UnreadableText(f"{place} has the column {shown(name)} twice: the header needs different names")
-
-
-def with_types(row: Row, forms: Mapping[str, FieldForm]) -> dict[str, object]:
-    """Give the cells the types of a schema's fields. What doesn't fit stays text, for the schema to refuse."""
-    typed: dict[str, object] = {}
-    for name, cell in row.items():
-        form = forms.get(name, FieldForm(is_text=True, is_nullable=False))
-        if not cell and form.is_nullable:
-            typed[name] = None
-        elif form.is_text:
-            typed[name] = cell
-        elif cell.strip():  # an empty cell gets the field's default
-            typed[name] = _value_of(cell.strip())
-
-    return typed
-
-
-def _value_of(cell: str) -> object:
-    if _INTEGER.fullmatch(cell):
-        return int(cell)
-    if cell.lower() in ("true", "false"):
-        return json.loads(cell.lower())
-
-    try:
-        return read_exactly(cell)
-    except ValueError:
-        return cell
+        if datum:
+            self._note(f"Line {self.line} is the header, with names such as {shown(datum)}.")

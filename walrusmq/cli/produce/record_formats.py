@@ -14,7 +14,11 @@ from walrusmq.cli.produce.tool_exports import tool_of
 from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
-    from walrusmq.cli.produce.csv_rows import CsvReader, Row
+    from datetime import tzinfo
+
+    from walrusmq.cli.produce.csv_cells import CellReader
+    from walrusmq.cli.produce.csv_columns import Row
+    from walrusmq.cli.produce.csv_rows import CsvReader
     from walrusmq.schemas.schema import FieldForm
 
 FORMATS = ("lines", "json", "jsonl", "csv")
@@ -49,6 +53,12 @@ class Syntax(NamedTuple):
     """Whether quotes enclose the cells of a CSV file. None if the user hasn't said."""
     field_forms: Mapping[str, FieldForm] | None = None
     """The schema's fields, which give a CSV file's cells their types."""
+    encoding: str | None = None
+    skipped_lines: tuple[range, ...] = ()
+    is_ragged: bool | None = None
+    decimal: str | None = None
+    date_formats: tuple[str, ...] = ()
+    zone: tzinfo | None = None
 
 
 def format_of(path: str) -> str:
@@ -63,7 +73,7 @@ class RecordReader:
         self._syntax = syntax
         self._note = note
         self._unpacker = Unpacker()
-        self._lines = LineSplitter()
+        self._lines = LineSplitter(encoding=syntax.encoding, keeps_ends=syntax.format == "csv" and not syntax.as_json)
         self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only) if syntax.as_json else None
         self._has_text = False
         self._items = 0
@@ -72,12 +82,23 @@ class RecordReader:
 
         self._values: JsonSplitter | None = None
         self._table: CsvReader | None = None
+        self._cells: CellReader | None = None
         if self._dump is None and syntax.format in ("json", "jsonl"):
             self._values = JsonSplitter(opens_array=syntax.format == "json" or not syntax.is_chosen)
         elif self._dump is None and syntax.format == "csv":
-            from walrusmq.cli.produce import csv_rows
+            from walrusmq.cli.produce import csv_cells, csv_rows
 
-            self._table = csv_rows.CsvReader(syntax.delimiter, syntax.header_line, note, has_quotes=syntax.has_quotes)
+            self._table = csv_rows.CsvReader(
+                syntax.delimiter,
+                syntax.header_line,
+                note,
+                has_quotes=syntax.has_quotes,
+                is_ragged=bool(syntax.is_ragged),
+            )
+            if syntax.field_forms is not None:
+                self._cells = csv_cells.CellReader(
+                    syntax.field_forms, decimal=syntax.decimal, date_formats=syntax.date_formats, zone=syntax.zone
+                )
 
     @property
     def unit(self) -> str:
@@ -120,12 +141,16 @@ class RecordReader:
     def _split_lines(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
         for line in self._lines.split(data, is_last=is_last):
             if is_last and self._lines.count == 1 and _has_lines_ending_in_cr(line):
-                raise BadInput("the lines end in CR alone: save them with LF, or send one record with --file")
+                raise BadInput(
+                    "the lines end in CR alone: for a table add --format csv, or send one record with --file"
+                )
             yield line
 
     def _rows(self, table: CsvReader, data: bytes, *, is_last: bool) -> Iterator[Row]:
-        for line in self._split_lines(data, is_last=is_last):
-            yield from table.parse(self._lines.count, line)
+        for line in self._lines.split(data, is_last=is_last):
+            number = self._lines.count
+            if not any(number in span for span in self._syntax.skipped_lines):
+                yield from table.parse(number, line)
         if is_last:
             yield from table.finish()
 
@@ -177,7 +202,7 @@ class RecordReader:
             key = None if self._syntax.key_field is None else self._key_in_json(text).encode()
             value = on_one_line(text).encode()
         except UnicodeEncodeError:
-            raise BadRecord("isn't UTF-8: save the file as UTF-8") from None
+            raise BadRecord("isn't UTF-8: name its encoding, as in --encoding cp1252") from None
         return InputRecord(key, self._encoded(value))
 
     def _key_in_json(self, text: str) -> str:
@@ -187,15 +212,16 @@ class RecordReader:
         return str(json.loads(written)) if written.startswith('"') else on_one_line(written)
 
     def _from_row(self, row: Row) -> InputRecord:
-        from walrusmq.cli.produce.csv_rows import with_types
         from walrusmq.schemas.json_text import write_exactly
 
         key = None if self._syntax.key_field is None else self._key_in(row, "column").encode()
         if key is not None and not key.strip():
             raise BadRecord(f"has no key: its {self._syntax.key_field!r} is empty")
 
-        forms = self._syntax.field_forms
-        value = json.dumps(row, ensure_ascii=False) if forms is None else write_exactly(with_types(row, forms))
+        try:
+            value = json.dumps(row, ensure_ascii=False) if self._cells is None else write_exactly(self._cells.read(row))
+        except ValueError as error:
+            raise BadRecord(f"doesn't fit the schema: {error}") from None
         return InputRecord(key, self._encoded(value.encode()))
 
     def _key_in(self, fields: Mapping[str, str], kind: str) -> str:

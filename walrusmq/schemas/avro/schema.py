@@ -9,11 +9,25 @@ from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.compatibility import Comparison
 from walrusmq.schemas.avro.decoder import Decoder, NamingDecoder
 from walrusmq.schemas.avro.encoder import Encoder, Form
+from walrusmq.schemas.avro.logical import logical_type
 from walrusmq.schemas.avro.model import Type, TypeMismatch
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
 from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, Problem, Schema
+from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, Problem, Schema
+
+_KINDS = {
+    **dict.fromkeys(("string", "bytes", "fixed", "uuid"), FieldKind.TEXT),
+    **dict.fromkeys(("int", "long"), FieldKind.INTEGER),
+    **dict.fromkeys(("float", "double"), FieldKind.FLOAT),
+    **dict.fromkeys(("time-millis", "time-micros"), FieldKind.TIME),
+    **dict.fromkeys(("timestamp-millis", "timestamp-micros"), FieldKind.TIMESTAMP),
+    **dict.fromkeys(("local-timestamp-millis", "local-timestamp-micros"), FieldKind.LOCAL_TIMESTAMP),
+    "boolean": FieldKind.BOOLEAN,
+    "decimal": FieldKind.DECIMAL,
+    "date": FieldKind.DATE,
+    "null": FieldKind(0),
+}
 
 
 class AvroSchema(Schema):
@@ -51,13 +65,7 @@ class AvroSchema(Schema):
         return Printer((), normalize=False).text(self._root)
 
     def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
-        forms = {}
-        for name, field in self._root.fields.items():
-            kinds = {branch.kind for branch in (field.type.members if field.type.kind == "union" else [field.type])}
-            is_text = not kinds.isdisjoint({"string", "enum", "bytes", "fixed"})
-            forms[name] = FieldForm(is_text, is_nullable="null" in kinds)
-
-        return forms
+        return {name: _form_of(field.type) for name, field in self._root.fields.items()}
 
     def field_names(self) -> set[str]:
         return set(self._root.fields)
@@ -88,3 +96,18 @@ class AvroSchema(Schema):
             raise DoesNotFit(mismatch.message(self._path)) from None
         except LimitExceeded as error:
             raise DoesNotFit(f"{self._path}: {error}.") from None
+
+
+def _form_of(type_: Type) -> FieldForm:
+    branches = type_.members if type_.kind == "union" else (type_,)
+    names = [logical_type(branch) or branch.kind for branch in branches]
+
+    kinds = FieldKind(0)
+    for name in names:
+        kinds |= _KINDS.get(name, FieldKind.OTHER)
+    return FieldForm(
+        kinds or FieldKind.OTHER,
+        is_nullable="null" in names,
+        symbols=tuple(symbol for branch in branches for symbol in branch.symbols),
+        units_per_second=1_000_000 if any(name.endswith("micros") for name in names) else 1000,
+    )

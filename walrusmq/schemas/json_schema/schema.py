@@ -16,7 +16,14 @@ from walrusmq.schemas.json_schema.nulls import drop_refused_nulls
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.limits import MAX_DEPTH, MAX_STEPS, LimitExceeded, first_problems
 from walrusmq.schemas.objects import is_object, taken_apart
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, InvalidSchema, Problem, Schema
+
+_KINDS = {
+    "string": FieldKind.TEXT,
+    "boolean": FieldKind.BOOLEAN,
+    "integer": FieldKind.INTEGER,
+    "number": FieldKind.DECIMAL,
+}
 
 
 class JsonSchema(Schema):
@@ -64,7 +71,7 @@ class JsonSchema(Schema):
                 for part in _with_subschemas(field):
                     types.setdefault(name, set()).update(part.get("type", ()))
 
-        return {name: FieldForm("string" in found or not found, "null" in found) for name, found in types.items()}
+        return {name: _form_of(found or {"string"}) for name, found in types.items()}
 
     def field_names(self) -> set[str]:
         return set(self._root.get("properties", ()))
@@ -110,6 +117,13 @@ class JsonSchema(Schema):
         if complaint:
             raise DoesNotFit(f"{self._path}{complaint}.")
         return value
+
+
+def _form_of(types: set[str]) -> FieldForm:
+    kinds = FieldKind(0)
+    for name in types - {"null"}:
+        kinds |= _KINDS.get(name, FieldKind.OTHER)
+    return FieldForm(kinds or FieldKind.OTHER, is_nullable="null" in types)
 
 
 def _with_subschemas(root: Node) -> list[Node]:

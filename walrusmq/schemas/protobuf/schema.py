@@ -22,7 +22,7 @@ from walrusmq.schemas.protobuf.parser import Parser
 from walrusmq.schemas.protobuf.positions import Positions
 from walrusmq.schemas.protobuf.printer import Printer
 from walrusmq.schemas.protobuf.python_values import fields_of, with_objects_as_json
-from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, FieldForm, InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, FieldForm, FieldKind, InvalidSchema, Problem, Schema
 
 _OWN_NAME = "default"
 _META_FILE = "confluent/meta.proto"
@@ -84,10 +84,8 @@ class ProtobufSchema(Schema):
 
         forms = {}
         for field in kind.DESCRIPTOR.fields:
-            is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
-            is_wrapped = getattr(field.message_type, "full_name", "") == "google.protobuf.StringValue"
-            is_text = not is_repeated and (is_wrapped or field.type in (field.TYPE_STRING, field.TYPE_BYTES))
-            forms[field.name] = forms[field.json_name] = FieldForm(is_text, is_nullable=field.has_presence)
+            symbols = tuple(field.enum_type.values_by_name) if field.enum_type else ()
+            forms[field.name] = forms[field.json_name] = FieldForm(_kind_of(field), field.has_presence, symbols)
 
         return forms
 
@@ -273,3 +271,22 @@ def _read_zigzag(data: bytes, at: int) -> tuple[int, int]:
         if byte < 128 and not number & 1:
             return number >> 1, at + count + 1
     raise DoesNotFit("the record's message indexes are damaged")
+
+
+def _kind_of(field: Any) -> FieldKind:
+    is_repeated = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+    if is_repeated or field.enum_type:
+        return FieldKind.OTHER
+
+    if message := field.message_type:
+        if message.file.name == "google/protobuf/wrappers.proto":
+            return _kind_of(message.fields_by_name["value"])
+        return FieldKind.TIMESTAMP if message.full_name == "google.protobuf.Timestamp" else FieldKind.OTHER
+
+    kinds = {
+        field.CPPTYPE_STRING: FieldKind.TEXT,
+        field.CPPTYPE_BOOL: FieldKind.BOOLEAN,
+        field.CPPTYPE_FLOAT: FieldKind.FLOAT,
+        field.CPPTYPE_DOUBLE: FieldKind.FLOAT,
+    }
+    return kinds.get(field.cpp_type, FieldKind.INTEGER)

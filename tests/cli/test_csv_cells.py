@@ -1,0 +1,93 @@
+"""A cell is read by its field's type, or refused if it could mean two things."""
+
+import json
+from zoneinfo import ZoneInfo, available_timezones
+
+import pytest
+
+from walrusmq.cli.produce.csv_cells import CellReader
+from walrusmq.schemas.avro.schema import AvroSchema
+
+DATE = {"type": "int", "logicalType": "date"}
+TIME = {"type": "int", "logicalType": "time-millis"}
+STAMP = {"type": "long", "logicalType": "timestamp-millis"}
+MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+REGION = {"type": "enum", "name": "Region", "symbols": ["EU", "NA"]}
+
+
+def stored(kind, cell, decimal=None, date_formats=(), zone=None):
+    schema = AvroSchema.parse(json.dumps({"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]}), {})
+    reader = CellReader(schema.field_forms(), decimal=decimal, date_formats=date_formats, zone=zone)
+    return schema.decode(schema.encode(reader.read({"a": cell}), as_json=True), as_json=True)["a"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "value"),
+    [
+        ("double", "-.5", -0.5),
+        ("double", "+05.", 5),
+        ("double", "-Inf", "-Infinity"),
+        ("long", "9007199254740993.0", 9007199254740993),
+        ("boolean", "0", False),
+        (["null", "int"], "NaN", None),
+        (["null", "string"], "NA", "NA"),
+        (["null", REGION], "NA", "NA"),
+        (["null", REGION], "NULL", None),
+        (["null", MONEY], "NA", None),
+        (MONEY, ".7", "0.70"),
+        ({"type": "array", "items": "int"}, "[1, 2]", [1, 2]),
+        *((DATE, cell, "2020-07-01") for cell in ("20200701", "20200701.0", "2020/7/1", "2020-07-01 00:00", "18444")),
+        (TIME, "9:30", "09:30:00"),
+        *((STAMP, cell, "2020-07-01T00:00:00Z") for cell in ("1593561600000", "2020-07-01 00:00:00 UTC")),
+    ],
+)
+def test_a_cell_is_read_by_its_type(kind, cell, value):
+    assert stored(kind, cell) == value
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "options", "value"),
+    [
+        ("double", "1,234", {"decimal": ","}, 1.234),
+        ("int", "1.000", {"decimal": "."}, 1),
+        ("long", "1.23457E+11", {"decimal": "."}, 123457000000),
+        (DATE, "01/02/2020", {"date_formats": ["%d/%m/%Y"]}, "2020-02-01"),
+        (DATE, "2020", {"date_formats": ["%Y"]}, "2020-01-01"),
+        (DATE, "44013", {"date_formats": ["raw"]}, "2090-07-03"),
+        (TIME, "0930", {"date_formats": ["%H%M"]}, "09:30:00"),
+        (STAMP, "1593561600", {"date_formats": ["%s"]}, "2020-07-01T00:00:00Z"),
+        (STAMP, "202007010000", {"date_formats": ["raw"]}, "1976-05-27T01:03:30Z"),
+    ],
+)
+def test_a_cell_with_two_meanings_is_refused_until_an_option_chooses(kind, cell, options, value):
+    with pytest.raises(ValueError, match="--decimal" if "decimal" in options else "--date-format"):
+        stored(kind, cell)
+    assert stored(kind, cell, **options) == value
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell"),
+    [
+        ("int", "1.5"),
+        ("int", "NA"),
+        ("int", "1_0"),
+        ("double", "1e999"),
+        ("boolean", "2"),
+        (DATE, "20200231"),
+        (DATE, "2020-07-01 09:30"),
+    ],
+)
+def test_a_cell_that_does_not_fit_is_refused_with_its_column(kind, cell):
+    with pytest.raises(ValueError, match="in the column 'a'"):
+        stored(kind, cell)
+
+
+def test_a_time_is_refused_while_the_clocks_change():
+    if "Europe/Paris" not in available_timezones():
+        pytest.skip("needs tzdata")
+
+    paris = ZoneInfo("Europe/Paris")
+    assert stored(STAMP, "2020-07-01 02:30", zone=paris) == "2020-07-01T00:30:00Z"
+    for cell in ("2020-03-29 02:30", "2020-10-25 02:30"):
+        with pytest.raises(ValueError, match="clocks change"):
+            stored(STAMP, cell, zone=paris)

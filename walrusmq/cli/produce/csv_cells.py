@@ -1,0 +1,197 @@
+"""Reads a table's cells by the types of a schema's fields. A cell with two possible meanings is refused. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, time, tzinfo
+from decimal import Decimal
+
+from walrusmq.cli.produce.csv_layout import NO_VALUES
+from walrusmq.schemas.json_text import read_exactly, shown
+from walrusmq.schemas.schema import FieldForm, FieldKind
+
+#: In accounts, a dash stands for zero.
+MISSING = NO_VALUES - {"-"}
+BOOLEANS = dict.fromkeys(("true", "t", "yes", "y", "1", "1.0"), True)
+BOOLEANS |= dict.fromkeys(("false", "f", "no", "n", "0", "0.0"), False)
+NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "infinity": "Infinity", "-inf": "-Infinity", "-infinity": "-Infinity"}
+NUMBERS = FieldKind.INTEGER | FieldKind.FLOAT | FieldKind.DECIMAL
+MOMENTS = FieldKind.DATE | FieldKind.TIME | FieldKind.TIMESTAMP | FieldKind.LOCAL_TIMESTAMP
+
+#: The date formats for a number in the field's own unit, and for seconds since 1970.
+RAW = "raw"
+SECONDS = "%s"
+#: As days since 1970, these numbers could also be years. Those from the limit on could be a spreadsheet's dates.
+YEARS = range(1800, 2200)
+FIRST_SPREADSHEET_DAY = 25_569
+#: From 1973 to 2286. A timestamp outside of these seconds probably has another unit than its field.
+USUAL_SECONDS = range(10**8, 10**10)
+
+_TEXT = FieldForm(FieldKind.TEXT, is_nullable=False)
+_NUMBER = re.compile(r"[-+]?(?:[0-9]{1,1000}+\.?[0-9]{0,1000}+|\.[0-9]{1,1000}+)(?:[eE][-+]?[0-9]{1,3})?")
+_WHOLE = re.compile(r"(-?[0-9]{1,20})(?:\.0)?")
+_THOUSANDS = re.compile(r"[-+]?[1-9][0-9]{0,2}\.000")
+#: A spreadsheet saves a long number with only its first digits.
+_ROUNDED = re.compile(r"-?[0-9]\.[0-9]{1,5}E\+1[1-9]")
+_BASIC_DATE = re.compile(r"[12][0-9]{3}(?:0[1-9]|1[0-2])[0-3][0-9](?:[0-9]{4}|[0-9]{6})?")
+_YEAR_FIRST = re.compile(r"\A([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})(?=\Z|[ T])")
+_ISO_START = re.compile(r"[0-9]{4}-?[0-9W]{2,3}-?[0-9]{1,2}(?:\Z|[ T])")
+_SHORT_HOUR = re.compile(r"(?<![^ T])(?=[0-9]:)")
+_RFC_3339 = re.compile(r"[0-9-]{10}T[0-9:]{8}(?:\.[0-9]{1,9})?(?:Z|[-+][0-9]{2}:[0-9]{2})")
+
+
+class CellReader:
+    """Turns rows into the JSON that a schema takes. ``decimal`` is None unless the user has named the mark."""
+
+    def __init__(
+        self, forms: Mapping[str, FieldForm], *, decimal: str | None, date_formats: Sequence[str], zone: tzinfo | None
+    ) -> None:
+        self._forms = forms
+        self._decimal = decimal
+        self._date_formats = date_formats
+        self._zone = zone
+
+    def read(self, row: Mapping[str, str]) -> dict[str, object]:
+        """Raises ValueError, which names the column."""
+        typed: dict[str, object] = {}
+        for name, cell in row.items():
+            form = self._forms.get(name, _TEXT)
+            text = cell.strip()
+            if not cell and form.is_nullable:
+                typed[name] = None
+            elif FieldKind.TEXT in form.kinds:
+                typed[name] = cell
+            elif text:  # an empty cell gets the field's default
+                try:
+                    typed[name] = self._value(text, form)
+                except ValueError as error:
+                    raise ValueError(f"{shown(text)} in the column {shown(name)} {error}") from None
+        return typed
+
+    def _value(self, text: str, form: FieldForm) -> object:
+        kinds = form.kinds
+        word = text.lower()
+        if text in form.symbols:
+            return text
+        if FieldKind.FLOAT in kinds and word in NOT_FINITE:
+            return NOT_FINITE[word]
+        if word in MISSING and form.is_nullable:
+            return None
+
+        if kinds & NUMBERS and (number := self._number(text, kinds)) is not None:
+            return number
+        if FieldKind.BOOLEAN in kinds and word in BOOLEANS:
+            return BOOLEANS[word]
+        if FieldKind.OTHER in kinds or text.startswith(("{", '"')) or text == "null":
+            return _json_or_text(text)
+
+        if word in MISSING:
+            raise ValueError("is a missing value, but the field can't be null")
+        if kinds & MOMENTS:
+            return self._moment(text, form)
+        if kinds & NUMBERS and self._decimal is None and _NUMBER.fullmatch(text.replace(",", ".")):
+            raise ValueError("has a comma: if that is the decimal mark, add --decimal ,")
+        raise ValueError("isn't a number" if kinds & NUMBERS else "is neither true nor false")
+
+    def _number(self, text: str, kinds: FieldKind) -> object:
+        """None if the text isn't a number."""
+        if self._decimal == ",":
+            text = text.translate(str.maketrans(",.", ".,"))
+        if not _NUMBER.fullmatch(text):
+            return None
+
+        number = Decimal(text)
+        if kinds & NUMBERS != FieldKind.INTEGER:
+            try:
+                return read_exactly(str(number))
+            except ValueError:
+                raise ValueError("is too large or too long") from None
+
+        if number != number.to_integral_value():
+            raise ValueError("isn't a whole number")
+        if self._decimal is None and _THOUSANDS.fullmatch(text):
+            raise ValueError(f"could be {int(number)} or {int(number) * 1000}: for the first, add --decimal .")
+        if self._decimal is None and _ROUNDED.fullmatch(text):
+            raise ValueError("looks rounded by a spreadsheet: if it is exact, add --decimal .")
+        return int(number)
+
+    def _moment(self, text: str, form: FieldForm) -> int | str:
+        """A number in the field's own unit, or text in ISO 8601."""
+        moment = self._in_given_format(text)
+        if moment is None and (whole := _WHOLE.fullmatch(text)):
+            text = whole[1]
+            if RAW in self._date_formats or _is_plainly_raw(text, form):
+                return int(text)
+            if len(text) != len("20300131") or not _BASIC_DATE.fullmatch(text):
+                raise ValueError(
+                    f"has no certain unit: add --date-format {RAW} for the field's own, {SECONDS} for seconds since "
+                    "1970, or a pattern such as %Y%m%d%H%M"
+                )
+
+        is_iso = moment is None
+        if moment is None:
+            moment = _in_iso_format(f"1970-01-01 {text}" if form.kinds & MOMENTS == FieldKind.TIME else text)
+
+        if FieldKind.DATE in form.kinds and moment.time() == time():
+            return moment.date().isoformat()
+        if FieldKind.TIMESTAMP in form.kinds:  # the text may have nanoseconds, which a datetime lacks
+            return text if is_iso and _RFC_3339.fullmatch(text) else self._with_zone(moment).isoformat()
+        if FieldKind.LOCAL_TIMESTAMP in form.kinds:
+            return moment.isoformat()
+        if FieldKind.TIME in form.kinds:
+            return moment.time().isoformat()
+        raise ValueError("has a time of day, but the field takes only a date")
+
+    def _in_given_format(self, text: str) -> datetime | None:
+        for pattern in self._date_formats:
+            with suppress(ValueError, OverflowError, OSError):  # another column may have this format
+                if pattern == SECONDS:
+                    return datetime.fromtimestamp(float(text), UTC)
+                if pattern != RAW:
+                    return datetime.strptime(text, pattern)
+        return None
+
+    def _with_zone(self, moment: datetime) -> datetime:
+        if moment.tzinfo is not None:
+            return moment
+        if self._zone is None:
+            raise ValueError("has no time zone: add --time-zone UTC, or a name such as Europe/Paris")
+
+        placed = moment.replace(tzinfo=self._zone)
+        if placed.utcoffset() != placed.replace(fold=1).utcoffset():
+            raise ValueError(
+                f"is skipped or repeated when the clocks change: give an offset, as in --time-zone {placed:%z}"
+            )
+        return placed
+
+
+def _is_plainly_raw(digits: str, form: FieldForm) -> bool:
+    """Whether a whole number can only be meant in the unit of its field."""
+    number = int(digits)
+    if FieldKind.DATE in form.kinds:
+        return number < FIRST_SPREADSHEET_DAY and number not in YEARS
+    if FieldKind.TIME in form.kinds:
+        return number == 0 or len(digits) > len("235959")
+    if not form.units_per_second or _BASIC_DATE.fullmatch(digits):
+        return False
+    return number == 0 or abs(number) // form.units_per_second in USUAL_SECONDS
+
+
+def _in_iso_format(text: str) -> datetime:
+    """Read a date that begins with its year. Countries differ in the order of the others."""
+    text = _YEAR_FIRST.sub(lambda date: f"{date[1]}-{date[2]:0>2}-{date[3]:0>2}", text.upper())
+    text = _SHORT_HOUR.sub("0", text).replace(" UTC", "Z")
+    if _ISO_START.match(text):
+        with suppress(ValueError):
+            return datetime.fromisoformat(text)
+    raise ValueError("isn't a date or time like 2030-01-31 09:30: add --date-format, such as %d/%m/%Y or %m/%d/%Y")
+
+
+def _json_or_text(text: str) -> object:
+    """What isn't JSON stays text, for the schema to judge."""
+    try:
+        return read_exactly(text)
+    except ValueError:
+        return text

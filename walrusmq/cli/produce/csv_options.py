@@ -1,0 +1,102 @@
+"""The options of ``produce`` that say how to read a table. Each settles something that a file can leave in doubt."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from datetime import UTC, datetime, tzinfo
+from typing import Any
+
+import click
+
+from walrusmq.cli.consume.record_lines import unescaped
+
+#: These options need a schema.
+FOR_CELLS = ("decimal", "date_formats", "zone")
+
+
+def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
+    if text is not None and (len(unescaped(text)) != 1 or unescaped(text) in '"\r\n'):
+        raise click.BadParameter(r"it must be one character other than a quote, such as ; or \t")
+    return text and unescaped(text)
+
+
+def _lines(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[range, ...]:
+    spans = []
+    for word in " ".join(texts).replace(",", " ").split():
+        parts = re.fullmatch(r"([1-9][0-9]{0,11})(-([0-9]{0,12}))?", word)
+        if parts is None or (parts[3] and int(parts[3]) < int(parts[1])):
+            raise click.BadParameter("it must look like 2, 2-4 or 90-")
+
+        last = int(parts[3] or sys.maxsize) if parts[2] else int(parts[1])
+        spans.append(range(int(parts[1]), last + 1))
+    return tuple(spans)
+
+
+def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ...]) -> tuple[str, ...]:
+    for pattern in set(patterns) - {"raw", "%s"}:
+        try:
+            if "%" not in pattern or "%Z" in pattern:  # strptime reads a zone's name, and then ignores it
+                raise ValueError(pattern)
+            datetime.strptime(datetime.now(UTC).strftime(pattern), pattern)
+        except (ValueError, re.error):
+            raise click.BadParameter("it must be raw, %s, or a pattern such as %d/%m/%Y, without %Z") from None
+    return patterns
+
+
+def _zone(_: click.Context, __: click.Parameter, text: str | None) -> tzinfo | None:
+    if text is None:
+        return None
+    if text.upper() in ("UTC", "Z"):
+        return UTC
+    from zoneinfo import ZoneInfo
+
+    try:
+        return datetime.strptime(text, "%z").tzinfo if text.startswith(("+", "-")) else ZoneInfo(text)
+    except (ValueError, KeyError, OSError):
+        raise click.BadParameter("it must be like UTC, +02:00 or Europe/Paris (names may need tzdata)") from None
+
+
+_OPTIONS = (
+    click.option("--delimiter", callback=_delimiter, metavar="CHARACTER", help="For CSV. Default: found in the file."),
+    click.option(
+        "--header-line",
+        type=click.IntRange(0),
+        metavar="N",
+        help="For CSV. 0 means none. Default: the first after any title.",
+    ),
+    click.option(
+        "--skip-lines", "skipped_lines", multiple=True, callback=_lines, metavar="LINES", help="For CSV: such as 2,90-."
+    ),
+    click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells."),
+    click.option("--ragged", "is_ragged", is_flag=True, default=None, help="For CSV: rows may differ in length."),
+    click.option("--decimal", type=click.Choice((".", ",")), help="For CSV with --schema: the decimal mark."),
+    click.option(
+        "--date-format",
+        "date_formats",
+        multiple=True,
+        callback=_date_formats,
+        metavar="PATTERN",
+        help="For CSV with --schema: such as %d/%m/%Y, %s (seconds) or raw (the field's unit).",
+    ),
+    click.option("--time-zone", "zone", callback=_zone, metavar="ZONE", help="For CSV with --schema: such as UTC."),
+)
+
+
+def csv_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options. The command receives them under the names of `Syntax`'s fields."""
+    for option in reversed(_OPTIONS):
+        function = option(function)
+    return function
+
+
+def refuse_unused(given: dict[str, Any], *, is_csv: bool, has_schema: bool) -> None:
+    """Raise UsageError if one of these options would be ignored."""
+    for option in click.get_current_context().command.params:
+        if given.get(option.name or "") in (None, ()):
+            continue
+        if not is_csv:
+            raise click.UsageError(f"{option.opts[0]} needs --format csv")
+        if option.name in FOR_CELLS and not has_schema:
+            raise click.UsageError(f"{option.opts[0]} needs --schema: without one, cells stay text")
