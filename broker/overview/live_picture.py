@@ -10,6 +10,7 @@ import itertools
 import json
 import logging
 from collections.abc import AsyncGenerator
+from dataclasses import replace
 from time import time
 from typing import Any
 
@@ -42,7 +43,7 @@ from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, 
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.client.offsets.lag import is_dropped
 from walrusmq.findings.applications import Lag
-from walrusmq.findings.finding import Finding, Verdict, problem
+from walrusmq.findings.finding import Finding, Remark, Verdict, problem
 from walrusmq.findings.placement import shares, still_to_move
 from walrusmq.findings.wording import printable, roughly
 from walrusmq.protocol.messages.internal.describe_activity import (
@@ -278,7 +279,7 @@ class LivePicture:
         controller = self._findings.cluster.controller_id
         address = address_options(self._find_command_address())
         findings = [
-            Finding(finding.verdict, aim(finding.what, address), aim(finding.advice, address))
+            replace(finding, what=aim(finding.what, address), advice=aim(finding.advice, address))
             for finding in self._failure + self._findings.current()
         ]
         transactions = activity.transactions(self._access)
@@ -287,7 +288,12 @@ class LivePicture:
         return {
             "time": time(),
             "findings": [
-                {"verdict": finding.verdict, "what": _sentence(finding.what), "advice": _sentence(finding.advice)}
+                {
+                    "verdict": finding.verdict,
+                    "what": _sentence(finding.what),
+                    "advice": _sentence(finding.advice),
+                    "isRemark": isinstance(finding, Remark),
+                }
                 for finding in findings
             ],
             "problems": [_line(finding) for finding in findings if finding.verdict is Verdict.BAD],

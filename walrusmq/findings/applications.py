@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.client.offsets.gaps import BEHIND_S
-from walrusmq.findings.finding import Finding, warning
+from walrusmq.findings.finding import Finding, Remark, warning
 from walrusmq.findings.load import overloaded_nodes
 from walrusmq.findings.wording import command, count, duration_text, roughly, some_of
 from walrusmq.protocol.messages.clients import ClientReport
@@ -22,6 +22,8 @@ MAX_NAMED = 3
 """The same for other groups, and for partitions, topics and transactions."""
 LONG_OPEN_MS = BEHIND_S * 1000
 """A transaction that is open for this long makes its readers count as behind."""
+ROUTINE_PAUSE_S = 26 * 3600
+"""A nightly job has no members for a day, and may start late."""
 LIST_GROUPS = "`walrusmq groups list` shows how far each is behind"
 CURSOR_COMMANDS = {GET_CURSOR: "get", REDRIVE_CURSOR: "redrive"}
 """The groups that hold a command's position. Deleting one makes the command repeat its records in all topics."""
@@ -138,9 +140,16 @@ def groups_behind(lags: Sequence[Lag], *, has_overload: bool) -> list[Finding]:
     late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S]
     late.sort(key=lambda lag: (not lag.members, -(lag.seconds or 0)))
 
-    findings = [behind(lag, has_overload=has_overload) for lag in late[:MAX_NAMED]]
+    findings = [_as_remark_if_routine(behind(lag, has_overload=has_overload), [lag]) for lag in late[:MAX_NAMED]]
     unnamed = {lag.group for lag in late} - {lag.group for lag in late[:MAX_NAMED]}
-    return findings + _rest(len(unnamed), "lagging group", LIST_GROUPS)
+    rest = _rest(len(unnamed), "lagging group", LIST_GROUPS)
+    return findings + [_as_remark_if_routine(finding, late[MAX_NAMED:]) for finding in rest]
+
+
+def _as_remark_if_routine(finding: Finding, lags: Sequence[Lag]) -> Finding:
+    if any(lag.members or lag.is_blocked or (lag.seconds or 0) > ROUTINE_PAUSE_S for lag in lags):
+        return finding
+    return Remark(finding.verdict, finding.what, finding.advice)
 
 
 def behind(lag: Lag, *, has_overload: bool = False) -> Finding:

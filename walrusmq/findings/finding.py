@@ -28,6 +28,12 @@ class Finding:
     """What to do, with commands between backticks. Users' names may appear only through `wording.command`."""
 
 
+class Remark(Finding):
+    """A warning about something that may well be routine. The page lists it, but stays green."""
+
+    __slots__ = ()
+
+
 def problem(what: str, advice: str) -> Finding:
     """A finding that makes ``doctor`` exit with 1."""
     return Finding(Verdict.BAD, what, advice)

@@ -8,6 +8,20 @@ const CLASSES = { problem: "bad", warning: "warn" }
 /** Advice in which commands stand between backticks. */
 const withCode = text => text.split(/`(walrusmq [^`]+)`/).map((part, at) => at % 2 ? make("code", {}, part) : part)
 
+/** Warnings would fill a phone's screen. The top line and problems are never folded. */
+let isFolded = matchMedia("(max-width: 700px)").matches
+
+function drawFold() {
+  const count = $("health").querySelectorAll("p + :is(.warn, .remark)").length
+  $("health").classList.toggle("folded", isFolded)
+
+  const button = $("fold")
+  button.hidden = !count
+  button.setAttribute("aria-expanded", String(!isFolded))
+  button.onclick = () => { isFolded = !isFolded; drawFold() }
+  fill(button, `${isFolded ? "Show" : "Hide"} ${plural(count, "finding")}`)
+}
+
 /** Show lines at the top. Each has a class, a text, and perhaps advice. */
 export function showHealth(lines) {
   document.title = (lines[0][0] === "bad" ? "(!) " : "") + document.title.replace(/^\(!\) /, "")
@@ -24,6 +38,7 @@ export function showHealth(lines) {
     if (shown[at].firstChild.textContent !== text) shown[at].firstChild.textContent = text
   })
   while (shown.length > lines.length) shown[lines.length].remove()
+  drawFold()
 }
 
 /** Below the top line, link to the same view on the other nodes. */
@@ -35,7 +50,8 @@ export function showOtherPages() {
 
 /** The top line of a cluster without problems. */
 function summary() {
-  const { findings, nodes, partitions } = cluster
+  const { nodes, partitions } = cluster
+  const findings = cluster.findings.filter(finding => !finding.isRemark)
   if (cluster.isFailingOver) return [findings.length ? "warn" : "", "Waiting for a failover…"]
 
   const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
@@ -46,7 +62,7 @@ function summary() {
 
 export function drawHealth() {
   const { findings, topics } = cluster
-  const lines = findings.map(({ verdict, what, advice }) => [CLASSES[verdict], what, advice])
+  const lines = findings.map(({ verdict, what, advice, isRemark }) => [isRemark ? "remark" : CLASSES[verdict], what, advice])
   if (findings[0]?.verdict !== "problem") lines.unshift(summary())
   showHealth(lines)
 

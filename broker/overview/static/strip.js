@@ -3,12 +3,15 @@
 import { cluster, holdings, isLive, openShortage, repairsOf, shortage, STORE, sum } from "/cluster.js"
 import { $, colour, fill, make, plural, short, size } from "/elements.js"
 
+/** The share of its block that a young topic's fullest segment gets, so that its groups' positions can be told apart. */
+const LEAST_FILL = .04
+
 const listed = new Intl.ListFormat("en-GB")
 const nodes = ids => `node${ids.length > 1 ? "s" : ""} ${listed.format(ids.map(String))}`
 
 /** How to read the strips. It explains only what this cluster can show. */
 const introduction = () => [
-  "A block is a segment, in the colour of the node that wrote it. The last one fills up, on the scale of the topic's largest.",
+  "A block is a segment, in the colour of the node that wrote it. The last one fills up to its limit.",
   cluster.nodes.length > 1 && "The marks under a block are its copies, hollow if missing or down.",
   holdings().get(STORE).bytes && "Grey is the object store.",
   "A thin line is a group's position.",
@@ -45,12 +48,13 @@ export class Strip {
     this.isNew = true
   }
 
-  /** An open segment is drawn as full if it is `scale` full. On a fixed scale, a young topic would be all empty bars. */
+  /** `scale` is the fullness of the topic's fullest segment. */
   draw(scale) {
     const chain = this.topic.chains[this.index]
     const repairs = repairsOf(this.topic.name, this.index)
     if (chain !== this.drawn || repairs.length || this.repairs.length) this.#drawChain(chain, repairs)
-    const filled = scale && this.topic.fullness(chain.open) / scale, bar = this.blocks.get(chain.open[0]).firstChild
+    const filled = scale && this.topic.fullness(chain.open) * Math.max(1, LEAST_FILL / scale)
+    const bar = this.blocks.get(chain.open[0]).firstChild
     requestAnimationFrame(() => { bar.style.width = `${filled * 100}%` })
     this.#drawReaders(chain, filled)
   }

@@ -1,4 +1,4 @@
-// One topic: its segments, its records, its schemas, its producers, its settings, and commands for it.
+// One topic: its segments, its settings, its records, its schemas, its producers, and commands for it.
 
 import { Card } from "/card.js"
 import { cluster } from "/cluster.js"
@@ -24,8 +24,8 @@ export class Topic {
     this.producers = new Producers(name)
     this.schemas = new Schemas(name)
     this.settings = new Settings(name)
-    this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element, this.schemas.element, this.producers.element,
-      this.settings.element,
+    this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts),
+      this.settings.element, this.records.element, this.schemas.element, this.producers.element,
       section("commands", "In a terminal", [], make("div", { className: "empty" }, commandsAbout({ topic: name }))))
   }
 

@@ -81,8 +81,7 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
 
         with Admin(bootstrap) as admin:
             admin.reset_group(HOSTILE, "earliest", "orders")
-        see("#health .warn", f"Group {HOSTILE} is 2 hours behind in orders. None of its consumers is running.")
-        see("#health .warn:first-child", "Serving clients, with ")
+        see("#health .remark", f"Group {HOSTILE} is 2 hours behind in orders. None of its consumers is running.")
         see("#health code", f"walrusmq groups delete '{HOSTILE}' -b {nodes.nodes[1].bootstrap}")
         see("#lag-chart li", HOSTILE)
         assert page.locator("img").count() == 0
@@ -127,7 +126,7 @@ def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
             assert page.locator("#partitions td", has_text="\u202eclient").count() == 1
         page.go_back()
         page.locator(".topic h3").first.wait_for()
-        page.locator("#health .warn:has-text('behind in')").nth(1).wait_for()
+        page.locator("#health .remark:has-text('behind in')").nth(1).wait_for()
         # the group that has just left gets a warning too, sooner or later
         assert page.eval_on_selector_all("#health span:has-text('behind in')", ENDS_FORWARDS) in (
             [True] * 2,
@@ -168,6 +167,28 @@ def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
         assert page.locator("#health .good").count() == 0
 
 
+def test_a_nightly_job_is_no_warning_and_a_phone_folds_the_findings(tmp_path):
+    with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
+        with Producer(nodes.bootstrap) as producer:
+            for name, hours in (("nightly", 20), ("forgotten", 50)):
+                producer.send(name, "tea", timestamp_ms=int(time.time() - hours * 3600) * 1000)
+                admin.reset_group(name, "earliest", name)
+        page.set_viewport_size({"width": 360, "height": 740})
+        page.goto(f"http://{nodes.nodes[1].http}/")
+
+        lines = [
+            page.locator("#health .remark", has_text="nightly"),
+            page.locator("#health .warn", has_text="forgotten"),
+        ]
+        eventually(lambda: all(line.count() for line in lines))
+        assert not any(line.is_visible() for line in lines)
+
+        page.click("#fold")
+        assert all(line.is_visible() for line in lines)
+        warnings = page.locator("#health p + .warn")  # this machine may cause some too
+        eventually(lambda: f"with {warnings.count()} warning" in page.inner_text("#health .warn:first-child"))
+
+
 def test_a_young_topic_on_one_node_shows_its_records_and_where_its_groups_are(tmp_path):
     with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
         with Producer(nodes.bootstrap) as producer:
@@ -178,9 +199,11 @@ def test_a_young_topic_on_one_node_shows_its_records_and_where_its_groups_are(tm
 
         def end_of(selector):
             strip, part = page.locator(".strip").bounding_box(), page.locator(selector).bounding_box()
-            return round((part["x"] + part["width"] - strip["x"]) / strip["width"], 1)
+            return round((part["x"] + part["width"] - strip["x"]) / strip["width"], 2)
 
-        eventually(lambda: [end_of(each) for each in (".segment i", "u[title=done]", "u[title=new]")] == [1, 1, 0])
+        eventually(
+            lambda: [end_of(each) for each in (".segment i", "u[title=done]", "u[title=new]")] == [0.04, 0.04, 0]
+        )
         assert not re.search("object store|copies", page.inner_text("#facts"))
         assert "1 partition." in page.inner_text("#health")
         row = zip(*(page.locator(f"#nodes {cell}").all_inner_texts() for cell in ("th", "td")), strict=True)
