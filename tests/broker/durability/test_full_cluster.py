@@ -15,9 +15,11 @@ from support.nodes.tiered import in_memory
 from support.waiting import until
 from support.wire.reading import only_partition
 
+from walrusmq import Admin
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.reserve_shares import ReserveSpent
 from walrusmq.broker.node import Node
+from walrusmq.cli.topics.purge import delete_records, plan_purge
 from walrusmq.consensus import reserve
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
@@ -52,7 +54,7 @@ async def spend_reserve(node: Node) -> None:
             await asyncio.sleep(0.005)
 
 
-@pytest.mark.parametrize("way", ["retention", "DeleteRecords"])
+@pytest.mark.parametrize("way", ["retention", "DeleteRecords", "purge"])
 async def test_a_node_frees_more_partitions_than_its_reserve_has_commands_for(tmp_path, monkeypatch, way):
     monkeypatch.setattr(reserve, "RESERVE_BYTES", 24 << 10)
     disk, count = CrashDisk(tmp_path), 120
@@ -64,6 +66,10 @@ async def test_a_node_frees_more_partitions_than_its_reserve_has_commands_for(tm
         await spend_reserve(node)
         if way == "retention":
             await node.proposer.propose(setting(ResourceType.TOPIC, "t", "retention.ms", "1000"))
+        elif way == "purge":
+            async with Admin(node.bootstrap_servers) as admin:
+                (topic,) = await admin.describe_topics("t")
+                await delete_records(admin, await plan_purge(admin, topic, before=None))
         else:
             assert not any(each.error_code for each in (await wire.ask(deletion(1, count), 2)).topics[0].partitions)
         await until(lambda: not log_bytes(node))

@@ -9,7 +9,7 @@ import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.output.tables import show_table, size_text
 from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
 from walrusmq.client.errors import ConnectError
 from walrusmq.findings.cluster import outage, shortage
@@ -44,8 +44,6 @@ HEADINGS = (
     "SHARE",
     "RACK",
 )
-UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
-STEP = 1024
 
 
 @command("nodes")
@@ -182,7 +180,7 @@ def _row(node: NodeDetails, cluster: DescribeClusterResponse) -> tuple[str, ...]
         node.version or NOT_KNOWN,
         _count(node.segments_led),
         _count(node.entries),
-        _size(node.size_bytes),
+        NOT_KNOWN if node.size_bytes == UNKNOWN else size_text(node.size_bytes),
         _count(node.copies),
         NOT_KNOWN if share is None else f"{share:.0%}",
         node.rack or NOT_KNOWN,
@@ -211,14 +209,3 @@ def _age(age_ms: int) -> str:
 
 def _count(number: int) -> str:
     return NOT_KNOWN if number == UNKNOWN else str(number)
-
-
-def _size(size_bytes: int) -> str:
-    if size_bytes == UNKNOWN:
-        return NOT_KNOWN
-    size = float(size_bytes)
-    for unit in UNITS:
-        if size < STEP or unit == UNITS[-1]:
-            break
-        size /= STEP
-    return f"{size_bytes} B" if unit == UNITS[0] else f"{size:.1f} {unit}"

@@ -10,6 +10,18 @@ import click
 from walrusmq.cli.output.terminal import one_line
 
 GAP = 2
+UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+STEP = 1024
+
+
+def size_text(size_bytes: int) -> str:
+    """A size for a table's cell, such as ``1.5 MiB``."""
+    size = float(size_bytes)
+    for unit in UNITS:
+        if size < STEP or unit == UNITS[-1]:
+            break
+        size /= STEP
+    return f"{size_bytes} B" if unit == UNITS[0] else f"{size:.1f} {unit}"
 
 
 def show_table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, key_columns: int = 1) -> None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.output.terminal import is_terminal
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, listed, show_result, tell
+from walrusmq.cli.parsing.moments import parse_moment
 from walrusmq.cli.topics.replicas import (
     AUTO,
     Replicas,
@@ -19,15 +22,13 @@ from walrusmq.cli.topics.replicas import (
     replicas_option,
     what_happens_next,
 )
-from walrusmq.cli.topics.setting_effects import alter_configs, readable_configs
+from walrusmq.cli.topics.setting_effects import PROTECTION, alter_configs, is_protected, readable_configs
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
-
-PROTECTION = "walrus.deletion.protection"
 
 
 @click.group("topics", cls=Group)
@@ -73,12 +74,19 @@ def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
 @json_option
 @bootstrap_option
 async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
-    """List all topics."""
+    """List all topics.
+
+    A terminal also gets their records (counted by offsets), their size on all disks, and their replicas.
+    """
+    from walrusmq.cli.topics.listing import HEADINGS, detailed_rows
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         found = await admin.describe_topics()
         replication = await find_replication(admin, found) if as_json else {}
+        is_for_people = is_terminal() and not (as_json or quiet)
+        details = await detailed_rows(admin, found) if found and is_for_people else []
+
     if as_json:
         rows = [
             {"topic": topic.name, "partitions": len(topic.partitions), "replicas": replication[topic.name].count}
@@ -88,6 +96,8 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
     elif quiet:
         for topic in found:
             tell(topic.name)
+    elif details:
+        show_table(HEADINGS, details)
     elif found:
         show_table(("TOPIC", "PARTITIONS"), [(topic.name, str(len(topic.partitions))) for topic in found])
     else:
@@ -340,12 +350,6 @@ async def _alter(
         raise
 
 
-async def _is_protected(admin: Admin, name: str) -> bool:
-    """False if the user may not read the topic's settings. The broker still refuses the deletion then."""
-    configs = await readable_configs(admin, name)
-    return configs.get(PROTECTION, "").strip().lower() == "true"
-
-
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
@@ -359,10 +363,54 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
     async with Admin(bootstrap) as admin:
         for name in names:
             await existing(admin, name)
-            if len(names) > 1 and await _is_protected(admin, name):
+            if len(names) > 1 and is_protected(await readable_configs(admin, name)):
                 raise Failed(f"{name} is protected: set its {PROTECTION} to false first. Nothing was deleted")
         if not yes:
             confirm(f"Delete {', '.join(names)} with all records?")
         for name in names:
             await admin.delete_topic(name)
             show_result(as_json, {"topic": name, "deleted": True}, f"deleted {name}")
+
+
+def _past_moment(_: click.Context, __: click.Parameter, text: str | None) -> datetime | None:
+    try:
+        moment = None if text is None else parse_moment(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+    if moment is not None and moment > datetime.now(UTC):
+        raise click.BadParameter("that is in the future. To delete all records, leave it out")
+    return moment
+
+
+@topics.command("purge")
+@click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
+@click.option(
+    "--older-than", "--before", "before", callback=_past_moment, metavar="TIME", help="Such as 7d or 2026-01-31."
+)
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@json_option
+@destructive_bootstrap_option
+async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_json: bool, bootstrap: str) -> None:
+    """Delete records, and keep the topics, their settings and groups.
+
+    With --older-than, each partition keeps everything from its first newer record on.
+    """
+    from walrusmq.cli.topics.purge import delete_records, plan_purge
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        plans = [await plan_purge(admin, await existing(admin, name), before) for name in dict.fromkeys(names)]
+        if not yes and any(plan.starts for plan in plans):
+            which = "all that it has" if before is None else f"those before {before.astimezone():%Y-%m-%d %H:%M:%S %z}"
+            for plan in plans:
+                tell(f"{plan.topic} would lose {count(plan.records, 'record')}: {which}.", err=True)
+            confirm("Delete them?")
+
+        for plan in plans:
+            await delete_records(admin, plan)
+            result = {"topic": plan.topic, "records": plan.records}
+            show_result(as_json, result, f"purged {count(plan.records, 'record')} from {plan.topic}")
+
+    if leaderless := [where for plan in plans for where in plan.leaderless]:
+        raise Failed(f"without a leader, {listed(leaderless)} can't be purged. A lower retention.ms still frees a disk")

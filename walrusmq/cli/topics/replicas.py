@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 import click
@@ -13,6 +13,7 @@ from walrusmq.runtime.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
+    from walrusmq.client.offsets.gaps import Gaps
 
 AUTO: Final = "auto"
 MAX_REPLICAS = 32767
@@ -51,6 +52,8 @@ class Replication:
     requested: int = -1
     """The requested replication factor: 0 for auto, and -1 if the broker doesn't report it."""
     lacking_segments: int = 0
+    gaps: dict[int, Gaps] = field(default_factory=dict)
+    """The skipped offsets of each partition, if they were asked for. They come with the same response."""
 
     @property
     def is_auto(self) -> bool:
@@ -74,7 +77,9 @@ class Replication:
         return f"copies: {self.count}{why}, {lacking}"
 
 
-async def find_replication(admin: Admin, topics: Sequence[TopicDescription]) -> dict[str, Replication]:
+async def find_replication(
+    admin: Admin, topics: Sequence[TopicDescription], *, with_gaps: bool = False
+) -> dict[str, Replication]:
     """The replication of each topic, by name.
 
     Other brokers only report the number of replicas. A gateway always lists one replica in Metadata, so this asks for
@@ -89,6 +94,10 @@ async def find_replication(admin: Admin, topics: Sequence[TopicDescription]) -> 
         for topic in topics
     }
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
+    if with_gaps:
+        request.include_segments = request.include_gaps = True
+        request.sealed_segment_limit = 0
+
     try:
         async for topic in pages(request, admin.ask):
             if topic.name not in found:
@@ -102,6 +111,9 @@ async def find_replication(admin: Admin, topics: Sequence[TopicDescription]) -> 
                 if replication.requested < 0 or len(partition.replica_nodes) < replication.count:
                     replication.count = len(partition.replica_nodes)
                     replication.requested = partition.copies
+
+                gaps = zip(partition.gap_firsts, partition.gap_ends, strict=False)
+                replication.gaps[partition.partition_index] = list(gaps)
 
                 replication.lacking_segments += partition.segments_lacking_copies
                 if len(partition.isr_nodes) < len(partition.replica_nodes):

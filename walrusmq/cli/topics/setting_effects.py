@@ -14,6 +14,7 @@ from walrusmq.runtime.shell_commands import command
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
+PROTECTION = "walrus.deletion.protection"
 POLICY = "cleanup.policy"
 RETENTION_MS = "retention.ms"
 RETENTION_BYTES = "retention.bytes"
@@ -32,6 +33,11 @@ async def readable_configs(admin: Admin, topic: str) -> dict[str, str]:
         return {}
 
     return {name: config.value for name, config in configs.items() if config.value is not None}
+
+
+def is_protected(configs: Configs) -> bool:
+    """Whether a topic with these settings may not be deleted or purged."""
+    return configs.get(PROTECTION, "").strip().lower() == "true"
 
 
 def is_compacted(configs: Configs) -> bool:

@@ -1,0 +1,102 @@
+"""``topics purge``, and what ``topics list`` shows on a terminal."""
+
+import json
+import time
+
+import pytest
+
+from walrusmq.blocking import Admin, Producer
+from walrusmq.cli import main
+from walrusmq.cli.topics import command
+from walrusmq.client.network.connection import Connection
+from walrusmq.testing import Cluster
+
+
+@pytest.fixture
+def run(walrus, capsys):
+    def run(line, code=0, bootstrap=walrus.bootstrap_servers):
+        found = main([*line.split(), "-b", bootstrap])
+        said = capsys.readouterr()
+        assert found == code, said.err
+        return said.err if code else said.out
+
+    return run
+
+
+def test_a_purge_asks_and_keeps_settings_groups_and_what_arrives_meanwhile(run, walrus, monkeypatch):
+    run("topics create t -c retention.ms=9d")
+    run("produce t a b c")
+    run("consume t --group g --max 1")
+    assert "t would lose 3 records" in run("topics purge t", code=1)
+
+    with Producer(walrus.bootstrap_servers) as producer:
+        monkeypatch.setattr(command, "confirm", lambda _: producer.send("t", "late"))
+        assert run("topics purge t") == "purged 3 records from t\n"
+
+    assert run("consume t") == "late\n"
+    assert "retention.ms" in json.loads(run("topics describe t --json"))[0]["configs"]
+    with Admin(walrus.bootstrap_servers) as admin:
+        assert list(admin.group_offsets("g").values()) == [1]
+
+
+def test_a_purge_by_age_never_deletes_a_newer_record(run, walrus):
+    run("topics create t -p 2")
+    with Producer(walrus.bootstrap_servers) as producer:
+        for partition, hours in ((0, 9), (0, 1), (0, 8), (1, 7)):
+            producer.send("t", str(hours), partition=partition, timestamp_ms=int(time.time() - hours * 3600) * 1000)
+
+    assert "future" in run("topics purge t -y --before 2999-01-01", code=2)
+    assert json.loads(run("topics purge t -y --older-than 2h --json")) == {"topic": "t", "records": 2}
+    assert run("consume t") == "1\n8\n"
+
+
+@pytest.mark.parametrize("config", ["walrus.deletion.protection=true", "cleanup.policy=compact"])
+def test_one_topic_that_may_not_be_purged_stops_all(run, config):
+    run(f"topics create kept -c {config}")
+    for topic in ("t", "kept"):
+        run(f"produce {topic} -k k tea")
+
+    assert config.partition("=")[0] in run("topics purge t kept -y", code=1)
+    assert run("consume t") == run("consume kept") == "tea\n"
+
+
+def test_a_terminal_gets_details_with_as_many_requests_for_more_topics(run, monkeypatch):
+    run("produce a tea milk")
+    assert run("topics list") == "TOPIC  PARTITIONS\na      1\n"
+
+    sent = []
+    send = Connection.send
+
+    def counted(connection, request, *arguments, **options):
+        sent.append(type(request))
+        return send(connection, request, *arguments, **options)
+
+    def count_requests():
+        sent.clear()
+        name, partitions, records, size, unit, replicas = run("topics list").splitlines()[1].split()
+        assert (name, partitions, records, unit, replicas) == ("a", "1", "2", "B", "1")
+        assert int(size) > len("teamilk")
+        return len(sent)
+
+    monkeypatch.setattr(Connection, "send", counted)
+    monkeypatch.setattr(command, "is_terminal", lambda: True)
+    for_one = count_requests()
+    for number in range(8):
+        run(f"produce t{number} tea")
+    assert 0 < count_requests() <= for_one
+
+
+@pytest.mark.slow
+def test_both_commands_reach_all_leaders_of_a_cluster(run, monkeypatch):
+    monkeypatch.setattr(command, "is_terminal", lambda: True)
+    with Cluster(3) as cluster:
+        bootstrap = cluster.bootstrap_servers
+        run("topics create t -p 3", bootstrap=bootstrap)
+        for partition in range(3):
+            run(f"produce t tea -p {partition}", bootstrap=bootstrap)
+        run("rollover t", bootstrap=bootstrap)
+
+        _, _, records, _, _, replicas = run("topics list", bootstrap=bootstrap).splitlines()[1].split()
+        assert (records, replicas) == ("3", "3")
+        assert run("topics purge t -y", bootstrap=bootstrap) == "purged 3 records from t\n"
+        assert run("consume t", bootstrap=bootstrap) == ""

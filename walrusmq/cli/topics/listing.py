@@ -1,0 +1,78 @@
+"""The table that ``walrusmq topics list`` shows on a terminal. Each request covers all topics."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Mapping, Sequence
+
+from walrusmq.cli.output.tables import size_text
+from walrusmq.cli.topics.replicas import Replication, find_replication
+from walrusmq.client.admin.admin import Admin, TopicDescription
+from walrusmq.client.errors import ClientError
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.gaps import count_between
+from walrusmq.client.offsets.lookups import find_offsets, timestamp_of
+from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+
+HEADINGS = ("TOPIC", "PARTITIONS", "RECORDS", "SIZE", "REPLICAS")
+NOT_KNOWN = "-"
+#: A node that doesn't answer delays the list by no more than this.
+DETAILS_TIMEOUT_S = 5.0
+
+
+async def detailed_rows(admin: Admin, topics: Sequence[TopicDescription]) -> list[tuple[str, ...]]:
+    """A row for each topic. A figure is left out if a node or a permission is missing for it."""
+    replication = await find_replication(admin, topics, with_gaps=True)
+    records, sizes = await asyncio.gather(
+        _if_available(_count_records(admin, topics, replication)), _if_available(_find_sizes(admin, replication))
+    )
+    return [
+        (
+            topic.name,
+            str(len(topic.partitions)),
+            f"{records[topic.name]:,}" if topic.name in records else NOT_KNOWN,
+            size_text(sizes[topic.name]) if topic.name in sizes else NOT_KNOWN,
+            str(replication[topic.name].count),
+        )
+        for topic in topics
+    ]
+
+
+async def _if_available(figures: Awaitable[dict[str, int]]) -> dict[str, int]:
+    try:
+        return await asyncio.wait_for(figures, DETAILS_TIMEOUT_S)
+    except (ClientError, TimeoutError):  # the table shows that they aren't known
+        return {}
+
+
+async def _count_records(
+    admin: Admin, topics: Sequence[TopicDescription], replication: Mapping[str, Replication]
+) -> dict[str, int]:
+    """Count by offsets. Finding transaction markers and compacted records would mean reading each log."""
+    led = [topic for topic in topics if all(part.leader >= 0 for part in topic.partitions)]
+    partitions = [TopicPartition(topic.name, part.partition) for topic in led for part in topic.partitions]
+    firsts = await find_offsets(admin._cluster, dict.fromkeys(partitions, timestamp_of("earliest")), isolation=0)
+    ends = await find_offsets(admin._cluster, dict.fromkeys(partitions, timestamp_of("latest")), isolation=0)
+
+    records: Counter[str] = Counter()
+    for where in partitions:
+        gaps = replication[where.topic].gaps.get(where.partition, [])
+        records[where.topic] += count_between(firsts[where], ends[where], gaps)
+    return records
+
+
+async def _find_sizes(admin: Admin, replication: Mapping[str, Replication]) -> dict[str, int]:
+    """The bytes of all replicas on the disks of the running nodes."""
+    nodes = (await admin.describe_cluster()).nodes
+    request = DescribeLogDirsRequest(topics=None)
+    responses = await asyncio.gather(*(admin.ask(request, node=node.node_id) for node in nodes))
+    folders = [folder for response in responses for folder in response.results]
+    if not folders or any(answer.error_code for answer in (*responses, *folders)):
+        return {}
+
+    sizes = Counter(dict.fromkeys(replication, 0))
+    for folder in folders:
+        for topic in folder.topics:
+            sizes[topic.name] += sum(partition.partition_size for partition in topic.partitions)
+    return sizes
