@@ -34,3 +34,11 @@ def test_a_pickle_finds_a_class_by_its_former_module(module, name):
 def test_a_name_that_never_existed_is_an_import_error():
     with pytest.raises(ImportError, match="Nothing"):
         from walrusmq.client.producer import Nothing  # noqa: F401
+
+
+@pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer"])
+def test_a_star_import_of_a_former_module_finds_its_client(name):
+    names = {}
+    exec(f"from walrusmq.client.{name.lower()} import *", names)
+
+    assert names[name] is getattr(walrusmq.client, name)

@@ -13,6 +13,8 @@ from typing import Any
 MODULES = {
     "walrusmq.client.batch": "walrusmq.client.producer.batch",
     "walrusmq.client.descriptions": "walrusmq.client.admin.descriptions",
+    "walrusmq.client.isolation": "walrusmq.client.consumer.isolation",
+    "walrusmq.client.login": "walrusmq.client.network.login",
     "walrusmq.client.partitioner": "walrusmq.client.producer.partitioner",
     "walrusmq.client.registry_http": "walrusmq.client.registry.http",
     "walrusmq.client.registry_values": "walrusmq.client.registry.serializers",

@@ -12,7 +12,7 @@ import inspect
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from types import TracebackType
@@ -21,10 +21,13 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 from walrusmq import client
 from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
 from walrusmq.client.consumer.progress import THREAD
+from walrusmq.client.handlers import (
+    DEFAULT_STOP_TIMEOUT_MS,
+)
 from walrusmq.client.producer.transactions import Transaction
 from walrusmq.client.records import K, Record, V
 from walrusmq.client.share.consumer import DEFAULT_MAX_RECORDS
-from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS
+from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS
 from walrusmq.client.share.records import ShareRecord
 from walrusmq.client.threads.client_thread import Call, ClientThread
 from walrusmq.client.threads.exit_hook import Exit
@@ -51,6 +54,7 @@ C = TypeVar("C", bound=AsyncClient)
 AsyncProducer = client.Producer[Any, Any]
 AsyncConsumer = client.Consumer[Any, Any]
 AsyncShareConsumer = client.ShareConsumer[Any, Any]
+AnyConsumer = TypeVar("AnyConsumer", bound=AsyncConsumer | AsyncShareConsumer)
 
 
 class Blocking(Generic[C]):
@@ -303,8 +307,37 @@ class Producer(Blocking[AsyncProducer]):
             raise
 
 
+class Processing(Blocking[AnyConsumer]):
+    """A blocking client that has ``process``."""
+
+    _is_closing = False
+
+    def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Let ``process`` finish its running handlers before closing, because their threads can't be cancelled."""
+
+        async def finish_and_close() -> None:
+            self._is_closing = True
+            try:
+                await self._client._calls.finish()
+            finally:
+                await close()
+
+        super()._close(finish_and_close)
+
+    def stop_processing(self) -> None:
+        """Make ``process`` return once its handlers have finished. Any thread, or a signal handler, may call this."""
+
+        async def stop() -> None:
+            self._client.stop_processing()
+
+        try:
+            self._run(stop())
+        except client.Closed:  # a signal may come before the consumer starts, or after it closes
+            self._client._calls.is_stop_due = True
+
+
 @described_like(client.Consumer)
-class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
+class Consumer(Processing[AsyncConsumer], Generic[K, V]):
     """Reads records from topics. See `walrusmq.client.Consumer`.
 
     >>> with Producer("localhost:9092") as producer, Consumer("localhost:9092", "guests") as consumer:
@@ -320,6 +353,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
             if kwargs.get(name) is not None:
                 kwargs[name] = partial(asyncio.to_thread, partial(self._listen, kwargs[name]))
         self._client = client.Consumer(*args, **kwargs)
+        self._client._has_threads = True
 
     def _listen(self, listener: Callable[[Partitions], object], partitions: Partitions) -> None:
         self._listening.add(threading.current_thread())
@@ -392,23 +426,27 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
         retries: int = 0,
         dead_letter: str | None = None,
         until: str | None = None,
+        stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
-        """Call ``handle`` in threads, for up to ``concurrency`` records at the same time."""
+        """Call ``handle`` in up to ``concurrency`` threads. After Ctrl-C or `close`, the calls in progress finish."""
         self._refuse_in_listener()
-        with ThreadPoolExecutor(concurrency) as threads:
-
-            async def in_thread(record: Record[K, V]) -> None:
-                context = contextvars.copy_context()
-                await asyncio.wrap_future(threads.submit(lambda: context.run(call_in_thread, handle, record)))
-
-            work = self._client.process(
-                in_thread, concurrency=concurrency, order=order, retries=retries, dead_letter=dead_letter, until=until
-            )
-            self._run(work)
+        process_in_threads(
+            self._client,
+            self._run,
+            handle,
+            concurrency=concurrency,
+            order=order,
+            retries=retries,
+            dead_letter=dead_letter,
+            until=until,
+            stop_timeout_ms=stop_timeout_ms,
+        )
+        if self._is_closing:
+            raise client.Closed("the consumer is closed")
 
 
 @described_like(client.ShareConsumer)
-class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
+class ShareConsumer(Processing[AsyncShareConsumer], Generic[K, V]):
     """A worker in a share group. See `walrusmq.client.ShareConsumer`."""
 
     @arguments_of(AsyncShareConsumer)
@@ -424,24 +462,6 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
 
     def _flush(self) -> None:
         self.commit()
-
-    def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Let `process` finish its running handlers before closing, because their threads can't be cancelled."""
-
-        async def finish_and_close() -> None:
-            try:
-                await self._client._finish_processing()
-            finally:
-                await close()
-
-        super()._close(finish_and_close)
-
-    def stop_processing(self) -> None:
-        """Make `process` return once its handlers have finished. Any thread, or a signal handler, may call this."""
-        with suppress(client.Closed):  # a signal may come before the consumer starts, or after it closes
-            passing_on(AsyncShareConsumer.stop_processing)(self)
-            return
-        self._client._is_stop_due = True
 
     put_back = passing_on(AsyncShareConsumer.put_back)
     accept = passing_on(AsyncShareConsumer.accept)

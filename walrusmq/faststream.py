@@ -69,6 +69,8 @@ CONSUMER = (
 )
 """Options that have the same name and meaning in FastStream and in the clients."""
 UNKNOWN = -1
+DEFAULT_MAX_POLL_INTERVAL_MS = 300_000
+"""FastStream always passes a limit. Its default isn't enforced, since a slower handler would be repeated forever."""
 
 
 class WalrusBroker(KafkaBroker):
@@ -191,6 +193,9 @@ class ConsumerDriver:
             "rebalance_timeout_ms": options["rebalance_timeout_ms"] or options["max_poll_interval_ms"],
             "unreachable_timeout_ms": None,  # FastStream can't replace a consumer that has given up
         }
+        if options["max_poll_interval_ms"] != DEFAULT_MAX_POLL_INTERVAL_MS:
+            translated["max_poll_interval_ms"] = options["max_poll_interval_ms"]
+
         self._options: dict[str, Any] = connection | _pick(options, CONSUMER) | translated
         self._max_records = options["max_poll_records"]
 

@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.timing.counted_work import CountedFiles, counted
 
 from walrusmq.client.consumer.group.assignors import ASSIGNORS, Assignment, Subscription, cooperative_sticky, sticky
 from walrusmq.client.metadata import TopicPartition
@@ -67,3 +68,15 @@ def test_a_partition_that_moves_is_unassigned_for_one_generation() -> None:
     members["old"] = Subscription(frozenset("t"), frozenset(first["old"]))
     second = cooperative_sticky(members, {"t": 4})
     assert (second["old"], len(second["new"])) == (first["old"], 2)
+
+
+@pytest.mark.parametrize(("size", "topics", "partitions"), [(200, 1, 1000), (2, 1, 10_000), (50, 100, 10)])
+def test_the_sticky_assignors_work_grows_only_with_the_group(size, topics, partitions):
+    counts = {f"topic-{number}": partitions for number in range(topics)}
+    before = assigned_again(["0"], {}, counts)
+
+    with counted(CountedFiles()) as work:
+        after = assigned_again(map(str, range(size)), before, counts)
+
+    assert {len(assigned) for assigned in after.values()} == {topics * partitions // size}
+    assert work.calls < 10 * topics * (partitions + size)

@@ -188,3 +188,26 @@ async def test_a_graceful_shutdown_commits_exactly_what_was_handled(bootstrap: s
         await broker.publish_batch(*range(10), topic=topic, partition=0)
         await until(lambda: len(seen) == workers)
     assert await committed(bootstrap, topic) == workers
+
+
+async def test_a_handler_that_exceeds_max_poll_interval_ms_gives_its_partition_up(bootstrap, topic):
+    broker, revoked, seen = WalrusBroker(bootstrap), set(), []
+
+    class Listener(aiokafka.ConsumerRebalanceListener):
+        on_partitions_revoked = revoked.update
+
+        def on_partitions_assigned(self, assigned):
+            pass
+
+    how = {"auto_offset_reset": "earliest", "max_poll_interval_ms": 200, "rebalance_timeout_ms": 60_000}
+
+    @broker.subscriber(topic, group_id=topic, listener=Listener(), **how)
+    async def hang(word: str) -> None:
+        await until(lambda: revoked)
+        seen.append(word)
+
+    async with broker:
+        await broker.start()
+        await broker.publish("a", topic=topic)
+        await until(lambda: seen)
+    assert revoked == {(topic, 0)}

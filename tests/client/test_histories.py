@@ -151,7 +151,7 @@ class History:
     async def create_topic_again(self):
         await self.finish_sending()
         await self.check_sends()
-        await until(lambda: all(task.done() or consumer._watching for task, consumer in self.members))
+        await until(lambda: all(task.done() or consumer._watches for task, consumer in self.members))
         await self.admin.delete_topic(self.topic)
         await self.create_topic()
         await self.send()

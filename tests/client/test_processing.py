@@ -1,14 +1,17 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 
 import pytest
 from support.clients.own import fill
-from support.waiting import until
+from support.waiting import eventually, until
 
 from walrusmq import blocking
-from walrusmq.client import Admin, Consumer, Record
+from walrusmq.client import Admin, Closed, Consumer, Producer, Record, TopicPartition
 from walrusmq.client.errors import WrongHandler
 
 
@@ -98,3 +101,144 @@ async def test_a_handler_of_the_wrong_kind_makes_no_dead_letters(bootstrap: str,
             consumer.process(handle, dead_letter=f"{topic}-dead", until="end")
 
     await asyncio.to_thread(work)
+
+
+def plain(record):
+    pass
+
+
+async def with_yield(record):
+    yield
+
+
+async def with_two_arguments(record, other):
+    pass
+
+
+@pytest.mark.parametrize("handle", [plain, with_yield, with_two_arguments, None])
+async def test_a_handler_that_cannot_be_awaited_fails_at_once(bootstrap, topic, handle, caplog):
+    await fill(bootstrap, topic, 3, 1)
+
+    async with Consumer(bootstrap, topic) as consumer:
+        with pytest.raises(WrongHandler):
+            await consumer.process(handle, retries=3, dead_letter=f"{topic}-dead", until="end")
+        assert consumer.position(TopicPartition(topic, 0)) == 0
+    assert "retrying" not in caplog.text
+
+
+async def test_awaiting_a_cancelled_task_is_a_failure_of_the_record(bootstrap, topic):
+    await fill(bootstrap, topic, 1, 1)
+    calls = []
+
+    async def handle(record):
+        calls.append(record.offset)
+        task = asyncio.create_task(asyncio.Event().wait())
+        task.cancel()
+        await task
+
+    async with Consumer(bootstrap, topic) as consumer:
+        with pytest.raises(RuntimeError, match="offset 0 has awaited something that was cancelled"):
+            await consumer.process(handle, retries=1)
+    assert calls == [0, 0]
+
+
+async def test_a_handlers_seek_forward_skips_no_earlier_record(bootstrap, topic):
+    await fill(bootstrap, topic, 10, 1)
+    has_sought = asyncio.Event()
+    handled = []
+
+    async def handle(record):
+        if record.offset == 1:
+            consumer.seek(TopicPartition(topic, 0), 8)
+            has_sought.set()
+        elif has_sought.is_set():
+            handled.append(record.offset)
+        else:
+            await has_sought.wait()
+            raise ValueError("not yet")
+
+    async with Consumer(bootstrap, topic) as consumer:
+        await consumer.process(handle, concurrency=2, order="none", retries=1, until="end")
+    assert sorted(handled) == [0, 8, 9]
+
+
+async def test_a_stop_fills_the_gaps_below_finished_records_and_begins_nothing_else(bootstrap, topic):
+    await fill(bootstrap, topic, 20, 1, lambda number: {"key": b"quick" if number == 5 else b"slow"})
+    handled = []
+
+    async def handle(record):
+        if record.offset == 0:
+            await until(lambda: handled)
+            consumer.stop_processing()
+        handled.append(record.offset)
+
+    async with Consumer(bootstrap, topic, group=topic) as consumer:
+        await consumer.process(handle, concurrency=4)
+
+    assert handled == [5, 0, 1, 2, 3, 4]
+    async with Admin(bootstrap) as admin:
+        assert await admin.group_offsets(topic) == {(topic, 0): 6}
+
+
+async def test_a_handler_that_outlasts_the_stop_is_named_and_its_record_comes_again(bootstrap, topic, caplog):
+    await fill(bootstrap, topic, 2, 1)
+
+    async def hang(record):
+        consumer.stop_processing()
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+    async with Consumer(bootstrap, topic) as consumer:
+        await consumer.process(hang, stop_timeout_ms=10)
+        assert (await consumer.getone()).offset == 0
+    assert f"stops without the handler of {topic}-0 at offset 0" in caplog.text
+
+
+async def test_backlogs_that_fill_the_memory_starve_no_partition(bootstrap, topic, monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.fetcher.READ_AHEAD_BYTES", 1)
+    monkeypatch.setattr("walrusmq.client.consumer.dispatcher.MAX_WAITING_BYTES", 1)
+    await fill(bootstrap, topic, 1000, 2, lambda number: {"partition": 0})
+    handled = []
+
+    async def handle(record):
+        if record.partition == 1:
+            handled.append(record.offset)
+            return
+
+        for count in range(1, 4):
+            await producer.send(topic, b"quiet", partition=1)
+            await until(lambda count=count: len(handled) == count)
+        assert consumer.position(TopicPartition(topic, 0)) == 2
+        consumer.stop_processing()
+
+    async with Producer(bootstrap) as producer, Consumer(bootstrap, topic) as consumer:
+        await consumer.process(handle, concurrency=2)
+    assert handled == [0, 1, 2]
+
+
+@pytest.mark.parametrize("way", ["stop_processing", "close", "an error"])
+def test_threads_that_were_waited_for_count_as_handled(bootstrap, topic, way, caplog, monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.dispatcher.SILENCE_S", 0)
+    asyncio.run(fill(bootstrap, topic, 10, 1))
+
+    def handle(record):
+        if record.offset == 2 and way == "an error":
+            raise ValueError("a bad address")
+        if record.offset == 2:
+            stopping.set()
+        eventually(lambda: "waits for the handler" in caplog.text)
+
+    def stop():
+        if way != "an error" and stopping.wait(60):
+            getattr(consumer, way)()
+
+    stopping = threading.Event()
+    error = {"close": Closed, "an error": ValueError}.get(way)
+    with blocking.Consumer(bootstrap, topic, group=topic) as consumer, ThreadPoolExecutor() as threads:
+        stopped = threads.submit(stop)
+        with pytest.raises(error) if error else nullcontext():
+            consumer.process(handle, concurrency=3, order="none")
+        stopped.result()
+
+    with blocking.Admin(bootstrap) as admin:
+        assert admin.group_offsets(topic) == {(topic, 0): 2 if way == "an error" else 3}

@@ -342,7 +342,7 @@ def test_a_signal_handler_stops_a_blocking_worker_gracefully(walrus, call):
 
     def handle(job):
         signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
-        eventually(lambda: all(each._is_stopping for each in consumer._client._workers))
+        eventually(lambda: all(each._is_stopping for each in consumer._client._calls.running))
 
     before = signal.signal(signal.SIGUSR1, lambda *_: getattr(consumer, call)())
     try:

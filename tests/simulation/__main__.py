@@ -16,6 +16,7 @@ from simulation.brokers.merge_world import MergeWorld
 from simulation.brokers.mistakes import MISTAKES, planted
 from simulation.brokers.store_world import StoreWorld
 from simulation.brokers.world import BrokerWorld
+from simulation.programs.world import ProgramWorld
 from simulation.seeds import HASH_SEED, Outcome, first_caught, run_in_processes, run_seed
 from simulation.statistics import US_PER_HOUR, Statistics
 from simulation.world import World
@@ -33,6 +34,7 @@ def main() -> int:
     parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
     parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")
     parser.add_argument("--growth", action="store_true", help="four to nine nodes in racks, which come and go")
+    parser.add_argument("--programs", action="store_true", help="our clients in programs that block, hang and stop")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
@@ -43,6 +45,7 @@ def main() -> int:
     world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World
     world = MergeWorld if arguments.merges else world
     world = GrowthWorld if arguments.growth else world
+    world = ProgramWorld if arguments.programs else world
     if world is World:
         logging.disable()  # the broker would log a lot about the injected faults
     elif not HASH_SEED.items() <= os.environ.items():

@@ -6,7 +6,6 @@ import asyncio
 import random
 from collections.abc import Iterator
 from concurrent.futures import Executor
-from unittest.mock import patch
 
 import pytest
 from simulation.brokers.machine import Machine
@@ -83,13 +82,12 @@ async def test_a_share_consumer_checks_all_its_sessions_after_one_has_timed_out(
 
     await world.grow_to_three_nodes()
     address = await create_topic(world)
-    with patch("walrusmq.client.share.fetcher.perf_counter", world.clients.monotonic):
-        async with ShareConsumer(address, "t", group="workers") as worker:
-            await work_on_each_partition(b"before")
-            world.network.forget(world.clients.host)
+    async with ShareConsumer(address, "t", group="workers") as worker:
+        await work_on_each_partition(b"before")
+        world.network.forget(world.clients.host)
 
-            async with asyncio.timeout(16):  # two timeouts, and not one for each node
-                await work_on_each_partition(b"after")
+        async with asyncio.timeout(16):  # two timeouts, and not one for each node
+            await work_on_each_partition(b"after")
 
 
 @pytest.mark.parametrize("way", ["keyless", "keyed", "command"])

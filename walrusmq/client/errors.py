@@ -106,7 +106,7 @@ class BufferFull(ClientError):
 
 
 class WrongHandler(ClientError, TypeError):
-    """A blocking client was given an ``async def``, or an async client a plain function."""
+    """A blocking client was given an ``async def``, an async client a plain function, or either no handler at all."""
 
 
 class Closed(ClientError):

@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
 
 from walrusmq.runtime.address import is_ip_address
@@ -18,14 +19,15 @@ MAX_ADDRESSES = 32
 """The most addresses of one name that are dialed. They may all be dialed at once."""
 
 T = TypeVar("T")
+Timeout = Callable[[float], AbstractAsyncContextManager[object]]
 
 _running: dict[Hashable, Future[Any]] = {}
 """The lookups in progress. Callers share them, so a hanging name server costs only one thread for each name."""
 
 
-async def resolve(host: str) -> list[str]:
+async def resolve(host: str, limit: Timeout = asyncio.timeout) -> list[str]:
     """The IP addresses of a host, in the order in which to try them. Raises OSError, usually ``socket.gaierror``."""
-    return _without_lookup(host) or await look_up(resolve_blocking, host)
+    return _without_lookup(host) or await look_up(resolve_blocking, host, limit)
 
 
 def resolve_blocking(host: str) -> list[str]:
@@ -47,10 +49,10 @@ def is_dns_outage(error: OSError) -> bool:
     return not isinstance(error, socket.gaierror) or error.errno == socket.EAI_AGAIN
 
 
-async def look_up(ask: Callable[[str], T], host: str) -> T:
+async def look_up(ask: Callable[[str], T], host: str, limit: Timeout = asyncio.timeout) -> T:
     """Run a blocking lookup on a daemon thread, for at most `LOOKUP_TIMEOUT_S`. Raises OSError."""
     try:
-        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+        async with limit(LOOKUP_TIMEOUT_S):
             return await asyncio.wrap_future(_join_or_start(ask, host))
     except TimeoutError:
         raise socket.gaierror(socket.EAI_AGAIN, "the name server doesn't answer") from None

@@ -114,8 +114,6 @@ class AgeingWorld(BrokerWorld):
         with ExitStack() as stack:
             for change in SHORTENED:
                 stack.enter_context(patch.object(*change))
-            stack.enter_context(patch("walrusmq.client.consumer.reader.monotonic", self.clients.monotonic))
-            stack.enter_context(patch("walrusmq.client.producer.producer.time", lambda: self.clients.now_ms() / 1000))
             return super().run()
 
     def _found_cluster(self) -> None:

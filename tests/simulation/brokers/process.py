@@ -83,6 +83,22 @@ class Process(asyncio.AbstractEventLoop):
         """Get no CPU for a while. The kernel goes on accepting connections and bytes."""
         self._frozen_until_us = self._events.now_us + duration_us
 
+    def block(self, duration_us: int) -> None:
+        """Spend time inside the running task, like ``time.sleep``. The rest of the world goes on."""
+        until_us = self._events.now_us + duration_us
+        self.freeze(duration_us + 1)
+        task = asyncio.current_task()
+        asyncio._leave_task(self, task)
+        asyncio._set_running_loop(None)
+
+        try:
+            while contextvars.Context().run(self._events.run_next, until_us):
+                pass
+        finally:
+            Running.process = self
+            asyncio._set_running_loop(self)
+            asyncio._enter_task(self, task)
+
     def enter(self, run: Callable[[], None]) -> None:
         """Run code as this process, unless it is dead."""
         if self.is_dead:

@@ -43,8 +43,14 @@ from walrusmq.runtime.system import system
 from walrusmq.segments.log import index_files, journal_files
 from walrusmq.segments.sync import commit
 
-PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics")
-NOT_SIMULATED = ("walrusmq.broker.overview.pages", "walrusmq.metrics.exporter", "walrusmq.runtime.loop_thread")
+CLIENTS = ("client.consumer", "client.network", "client.producer", "client.share")
+PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics", *CLIENTS)
+NOT_SIMULATED = (
+    "walrusmq.broker.overview.pages",
+    "walrusmq.metrics.exporter",
+    "walrusmq.runtime.loop_thread",
+    "walrusmq.client.network.frozen_clock",
+)
 
 numbers: dict[int, tuple[int, object]] = {}
 """The objects that were hashed in this run, by address, with their numbers."""
@@ -64,6 +70,10 @@ def _monotonic(*_: object) -> float:
 
 def _random(seed: object = None) -> random.Random:
     return random.Random(random.random() if seed is None else seed)
+
+
+def _uuid() -> uuid.UUID:
+    return uuid.UUID(bytes=random.randbytes(16), version=4)
 
 
 def _like(module: ModuleType, **replaced: object) -> SimpleNamespace:
@@ -113,11 +123,14 @@ def _replacements() -> list[tuple[object, object]]:
     return [
         (os, calls),
         (time, times),
+        (time.monotonic, times.monotonic),
+        (time.time, times.time),
         (clock.perf_counter, _monotonic),
         (fcntl, _like(fcntl, flock=lambda *_: None)),
         (random, _like(random, Random=_random, SystemRandom=_random)),
         (secrets, _like(secrets, token_bytes=random.randbytes, randbits=random.getrandbits)),
-        (uuid, _like(uuid, uuid4=lambda: uuid.UUID(bytes=random.randbytes(16), version=4))),
+        (uuid, _like(uuid, uuid4=_uuid)),
+        (uuid.uuid4, _uuid),
         (socket, _like(socket, socket=tcp.Socket, create_connection=None, getaddrinfo=None)),
         (threading, SimpleNamespace(Thread=threads.Thread)),
         (threading.Thread, threads.Thread),

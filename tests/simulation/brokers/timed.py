@@ -11,7 +11,6 @@ import inspect
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any
-from unittest.mock import patch
 
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import Plan
@@ -31,8 +30,8 @@ GATEWAY_PORT = 9095
 class TimedWorld(BrokerWorld):
     """One node without topics. No clock drifts, all packets take equally long, and only the test injects faults."""
 
-    def __init__(self, test: Test) -> None:
-        super().__init__(0, plan=Plan(nodes=1, copies=1, topics=(), patience_us=300 * US_PER_S))
+    def __init__(self, test: Test, seed: int = 0, show: Callable[[str], None] | None = None) -> None:
+        super().__init__(seed, show=show, plan=Plan(nodes=1, copies=1, topics=(), patience_us=1500 * US_PER_S))
         self._test = test
         self.clients.rate = 1
         self.network.delay_us = lambda way: PACKET_US
@@ -73,12 +72,8 @@ class TimedWorld(BrokerWorld):
         self.run_until(self._not_serving, STARTS)
 
     def turmoil(self) -> None:
-        with (
-            patch("walrusmq.client.consumer.reader.monotonic", self.clients.monotonic),
-            patch("walrusmq.client.producer.producer.time", lambda: self.clients.now_ms() / 1000),
-        ):
-            test = self.spawn(self._test(self))
-            self.run_until(lambda: not test.done(), "the test ends")
+        test = self.spawn(self._test(self))
+        self.run_until(lambda: not test.done(), "the test ends")
         test.result()
 
     def _calm(self) -> None:

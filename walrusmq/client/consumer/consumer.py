@@ -12,7 +12,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
 
+from walrusmq.client.consumer.attempts import CURRENT_JOB, Attempts
 from walrusmq.client.consumer.deserializers import Deserializers
+from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.group.callbacks import Listener, Listeners
 from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
@@ -21,12 +23,17 @@ from walrusmq.client.consumer.group.membership import Group, GroupSettings
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.preferred_replicas import check_rack
-from walrusmq.client.consumer.processing import ORDERS, Processor
 from walrusmq.client.consumer.progress import Holder, current_holder
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.transactional_offsets import Consumed
+from walrusmq.client.consumer.window import LANE_OF
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
+from walrusmq.client.handlers import (
+    DEFAULT_STOP_TIMEOUT_MS,
+    ProcessCalls,
+    check_handler,
+)
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.background_jobs import watched
 from walrusmq.client.network.cluster import Cluster, bounded
@@ -98,6 +105,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         heartbeat_interval_ms: The time between heartbeats, whose responses tell the member of a rebalance. In the
             consumer protocol, the broker may ask for a shorter time.
         rebalance_timeout_ms: How long a rebalance waits for the records in progress, and for each callback.
+        max_poll_interval_ms: How long the program may keep a record, or leave records unread, before the member leaves
+            its group. It joins again at the next read. In `process`, each attempt counts separately. With None, there
+            is only a warning after a minute.
         unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
             means no limit.
         request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
@@ -137,6 +147,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         session_timeout_ms: int = DEFAULT_SESSION_TIMEOUT_MS,
         heartbeat_interval_ms: int = 1_000,
         rebalance_timeout_ms: int = 60_000,
+        max_poll_interval_ms: int | None = None,
         unreachable_timeout_ms: int | None = 300_000,
         request_timeout_ms: int = 10_000,
         rack: str | None = None,
@@ -149,6 +160,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         tracer: Tracer | None = None,
     ) -> None:
         check_positive(heartbeat_interval_ms=heartbeat_interval_ms, rebalance_timeout_ms=rebalance_timeout_ms)
+        if max_poll_interval_ms is not None:
+            check_positive(max_poll_interval_ms=max_poll_interval_ms)
+
         self._subscription = Subscription(topics, pattern)
         if isinstance(bootstrap_servers, Iterator):  # it is read more than once
             bootstrap_servers = list(bootstrap_servers)
@@ -186,12 +200,16 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             rebalance_timeout_ms=rebalance_timeout_ms,
             heartbeat_interval_ms=heartbeat_interval_ms,
             auto_commit_interval_ms=auto_commit_interval_ms if enable_auto_commit else None,
+            max_poll_interval_ms=max_poll_interval_ms,
         )
 
         self._reader: Reader | None = None
         self._group: Group | None = None
         self._member: Membership | None = None
-        self._watching: asyncio.Task[None] | None = None
+        self._watches: list[asyncio.Task[None]] = []
+        self._calls = ProcessCalls[Dispatcher]()
+        self._has_threads = False
+        """Whether this is the inside of a blocking consumer."""
         self._closing = asyncio.Lock()
         self._uses_transactions = False
 
@@ -221,7 +239,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
             await reader.subscribe(self._subscription.names)
             await reader.match()
-            self._watching = watched(reader.topics.run(), "consumer", fetcher.end)
+            self._watches = [watched(watch.run(), "consumer", fetcher.end) for watch in (reader.topics, reader.stalls)]
 
             if self._member is None:
                 reader.follow()
@@ -239,7 +257,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """Commit what has been handled, call ``on_revoked``, leave the group, and disconnect.
 
         The last record that you got isn't committed, so the group gets it again. If you have handled that record, call
-        `commit` first, or use ``commit_last_record``.
+        `commit` first, or use ``commit_last_record``. A running `process` is cut short: see `stop_processing`.
         """
         if self._cluster.is_forked:
             return
@@ -266,8 +284,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             self._commits_last_record = False
 
     async def _disconnect(self) -> None:
-        if self._watching is not None:
-            self._watching.cancel()
+        for watch in self._watches:
+            watch.cancel()
         try:
             if self._reader is not None:
                 await self._reader.fetcher.stop(Closed("the consumer is closed"))
@@ -323,8 +341,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return self._watch_loop(self._present_each(self._until(until)))
 
     async def _until(self, until: str) -> AsyncIterator[Record]:
-        if until != "end":
-            raise ValueError(f'until must be "end", not {until!r}')
+        _check_until(until)
         async for record in self._begin_read().each_until_end():
             yield record
 
@@ -411,6 +428,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         retries: int = 0,
         dead_letter: str | None = None,
         until: str | None = None,
+        stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
         """Call ``handle`` for each record, with up to ``concurrency`` calls running at once.
 
@@ -421,47 +439,71 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
         is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
 
+        This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, whose records
+        then come again. In both cases, the handlers get up to ``stop_timeout_ms`` to end.
+
         >>> async def greet(record):
         ...     print("hello,", record.value)
         >>> async with Consumer("localhost:9092", "greetings", group="greeters") as consumer:
         ...     await consumer.process(greet, concurrency=32, retries=3, until="end")
         hello, b'hello'
         """
-        if order not in ORDERS or concurrency < 1 or retries < 0:
+        if order not in LANE_OF or concurrency < 1 or retries < 0:
             raise ValueError(
-                f"order must be one of {', '.join(ORDERS)}; concurrency must be at least 1, retries at least 0"
+                f"order must be one of {', '.join(LANE_OF)}; concurrency must be at least 1, retries at least 0"
             )
-        reader = self._begin_read()
+        if not stop_timeout_ms >= 0:
+            raise ValueError(f"stop_timeout_ms can't be negative, but is {stop_timeout_ms}")
+        if until is not None:
+            _check_until(until)
+        check_handler(handle)
 
-        async def handle_one(record: Record) -> None:
-            if self._deserializers.is_loading:
-                await self._deserializers.load(record, self._require_reader)
-            with self._tracer.process(record, self._group_id) if self._tracer else contextlib.nullcontext():
-                await handle(self._deserializers.of_one(record))
+        reader = self._begin_read()
+        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, retries)
+        rules = Rules(
+            concurrency=concurrency,
+            order=order,
+            stops_at_end=until is not None,
+            stop_timeout_s=stop_timeout_ms / 1000,
+            has_threads=self._has_threads,
+        )
+        dispatcher = Dispatcher(reader, attempts, rules)
 
         async with contextlib.AsyncExitStack() as stack:
-            dead_letters = None
+            stack.enter_context(self._calls.track(dispatcher))
             if dead_letter is not None:
-                dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
-            records = reader.each() if until is None else self._until(until)
-            processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
+                attempts.dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
+
             try:
-                await processor.run(records, concurrency, self._closing)
+                await dispatcher.run(self._closing)
             except Unreadable as error:
                 if position := reader.fetcher.positions.get(TopicPartition(error.topic, error.partition)):
                     position.unreadable = error.offset
                 raise
 
+    def stop_processing(self) -> None:
+        """Make `process` take no more records, and return once its handlers have finished. This doesn't wait.
+
+        If `process` isn't running, its next call returns at once. Use it for SIGTERM:
+        ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
+        """
+        self._cluster.check_caller()
+        self._calls.stop()
+
     def seek(self, where: TopicPartition, offset: int) -> None:
         """Move to an offset in one partition. To skip only an `Unreadable` record, pass its offset plus one.
 
         A seek commits nothing. If a transaction aborts, the records from before the seek are returned again.
+        A seek by a handler of `process` never skips the unfinished records before that handler's own.
         """
         check_offset(offset)
         self._seek(self._position(where), offset, NO_TOPIC_ID)
 
     def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
         reader = self._require_reader()
+        if (job := CURRENT_JOB.get()) is not None and job.position.where == position.where and self._calls.is_calling:
+            offset = position.keep_unfinished(job.record.offset, offset)
+
         # An abort must not undo a rebalance callback's seek, because the callback won't run again for the retry.
         is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling
         reader.fetcher.seek_for_caller(position, offset, topic_id, is_in_transaction=is_in_transaction)
@@ -595,3 +637,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     def _begin_read(self) -> Reader:
         self._listeners.refuse_inside()
         return self._require_reader()
+
+
+def _check_until(until: str) -> None:
+    if until != "end":
+        raise ValueError(f'until must be "end", not {until!r}')

@@ -12,6 +12,10 @@ from walrusmq.client.errors import ClientError, SchemaUnavailable, Unreadable
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
+from walrusmq.runtime.clock import perf_counter
+
+MAX_BATCH_S = 0.5
+"""A batch ends once its deserializers have run for this long, because no heartbeat is sent meanwhile."""
 
 Deserializer = Callable[[bytes], Any]
 HeaderPairs = Sequence[tuple[str, bytes | None]]
@@ -65,6 +69,10 @@ class Deserializers:
                     return deserializer, missing
         return None
 
+    def lacks_schema(self, record: Record) -> bool:
+        """Whether `try_to_load` must be called before this record can be deserialized."""
+        return self.is_loading and self._find_missing_schema(record) is not None
+
     async def try_to_load(self, record: Record) -> bool:
         """Load a record's schemas. After a retriable error, pause and return False. Raises SchemaUnavailable."""
         try:
@@ -94,14 +102,17 @@ class Deserializers:
             check()
 
     def of_all(self, records: list[Record], position: Position) -> list[Record[Any, Any]]:
-        """Deserialize records up to the first that fails or needs an unloaded schema, and put the rest back.
+        """Deserialize records until one fails, one needs an unloaded schema or the time is up, and put the rest back.
 
         If the very first record fails, its error is raised. If the first record needs a schema, the result is empty,
         and the caller must call `try_to_load`.
         """
         presented: list[Record[Any, Any]] = []
+        deadline = perf_counter() + MAX_BATCH_S
         try:
             for record in records:
+                if presented and perf_counter() > deadline:
+                    break
                 if self.is_loading and self._find_missing_schema(record) is not None:
                     break
                 try:

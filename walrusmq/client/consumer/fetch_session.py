@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from walrusmq.client.consumer.positions import PARTITION_BYTES, Position
+from walrusmq.client.consumer.positions import Position
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.protocol.messages.fetch import (
     FetchPartition,
@@ -140,7 +140,7 @@ class FetchSession:
             name, topic_id, partition = _key(position)
             self.members[position] = position.fetched
             requested = FetchPartition(
-                partition=partition, fetch_offset=position.fetched, partition_max_bytes=PARTITION_BYTES
+                partition=partition, fetch_offset=position.fetched, partition_max_bytes=position.fetch_bytes
             )
             topics.setdefault((name, topic_id), FetchTopic(topic=name, topic_id=topic_id)).partitions.append(requested)
 

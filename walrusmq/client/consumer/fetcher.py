@@ -9,16 +9,17 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES, MAX_WAIT_MS, FetchSession
 from walrusmq.client.consumer.outages import Outages
-from walrusmq.client.consumer.positions import Position
+from walrusmq.client.consumer.positions import NO_OFFSET, PARTITION_BYTES, Position
 from walrusmq.client.consumer.preferred_replicas import PreferredReplicas
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.background_jobs import BackgroundJobs, guarded
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.connection import Connection
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
@@ -34,7 +35,10 @@ FETCHING = ("fetch", "fetch after a seek")
 """Fetches wait at the broker, so they use a separate connection to each leader. A seek may open a second one."""
 MAX_SPARE_S = 60.0
 """If the other connection was unused for longer, it is replaced, because a NAT may have forgotten it."""
-MAX_BUFFERED_BYTES = 64 << 20
+READ_AHEAD_BYTES = 64 << 20
+"""While this much is unread, only partitions without records are fetched, so that backlogs can't starve them."""
+MIN_FETCH_BYTES = 16 << 10
+MAX_BUFFERED_BYTES = 256 << 20
 """Fetching pauses while this much is unread."""
 BEFORE_ASKING_S = 0.02
 """The delay before a metadata refresh. A former leader may not know its successor yet."""
@@ -70,6 +74,7 @@ class Fetcher:
         self._rack = rack
         self._preferred = PreferredReplicas(self.recheck)
         self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._buffered_bytes = 0
         """The sum over all readable positions, kept up to date so that a pass needn't visit them."""
         self._sessions: dict[int, FetchSession] = {}
@@ -87,14 +92,21 @@ class Fetcher:
         self._jobs = BackgroundJobs("consumer", self._schedule_pass, self.end)
         self._next_pass: asyncio.Handle | None = None
         self._safe_pass = guarded(self._run_pass, "consumer", self.end)
-        self._change = asyncio.Event()
+        self.wakeup = asyncio.Event()
+        self.watchers: set[Callable[[Position], None]] = set()
+        """They are called with each position that has changed."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the buffers are at their limit. Partitions then don't take turns, since each would unpack a batch."""
+        return self._buffered_bytes >= MAX_BUFFERED_BYTES
 
     @property
     def fetched_topics(self) -> set[str]:
         """The topics that are being fetched. A pause or a full buffer stops that."""
-        if self._buffered_bytes >= MAX_BUFFERED_BYTES:
+        if self.is_full:
             return set()
-        return {where.topic for where, position in self.positions.items() if position.wants_more}
+        return {where.topic for where, position in self.positions.items() if self._wants_more(position)}
 
     def add(self, position: Position) -> None:
         """Start fetching a partition."""
@@ -144,15 +156,18 @@ class Fetcher:
         """Schedule a pass for a position that has changed, and move it to the back of `readable`."""
         self._buffered_bytes -= self.readable.pop(position, 0)
         if position.is_readable:
-            self.readable[position] = position.buffered_bytes
-            self._buffered_bytes += position.buffered_bytes
+            self.readable[position] = held_bytes = position.held_bytes
+            self._buffered_bytes += held_bytes
+
         self._changed[position] = None
         self._schedule_pass()
+        for watcher in self.watchers:
+            watcher(position)
 
     async def change(self) -> None:
         """Wait until there may be something to read. Raises the error that stopped the fetcher."""
         if self.failure is None:
-            await self._change.wait()
+            await self.wakeup.wait()
         if self.failure is not None:
             raise self.failure
 
@@ -175,8 +190,8 @@ class Fetcher:
 
     def notify(self) -> None:
         """Wake the tasks that are waiting for a change."""
-        self._change.set()
-        self._change.clear()  # current waiters still wake up; later ones wait for the next change
+        self.wakeup.set()
+        self.wakeup.clear()  # current waiters still wake up; later ones wait for the next change
 
     def _schedule_pass(self) -> None:
         if self._next_pass is None and self.failure is None:
@@ -189,7 +204,7 @@ class Fetcher:
         self._changed = {}
         for position in changed:
             self._place(position)
-        if self._buffered_bytes < MAX_BUFFERED_BYTES:
+        if not self.is_full:
             for node_id, session in self._sessions.items():
                 if session.members and not session.is_asking:
                     self._send_fetch(node_id, session)
@@ -207,7 +222,8 @@ class Fetcher:
                 self._hurried.discard(position)
             return
         self._session_of[position] = session
-        if position.wants_more:
+        if self._wants_more(position):
+            position.fetch_bytes = self._fetch_bytes(position)
             session.add(position)
             self._hurry(position, session)
         else:
@@ -216,6 +232,17 @@ class Fetcher:
                 session.remove(position)
             else:
                 session.leave_out(position)
+
+    def _wants_more(self, position: Position) -> bool:
+        return position.wants_more and (self._buffered_bytes < READ_AHEAD_BYTES or not position.has_unread)
+
+    def _fetch_bytes(self, position: Position) -> int:
+        """At first, and while memory is short, a partition gets only its share: the others may have backlogs too."""
+        if position.last_handed != NO_OFFSET and self._buffered_bytes < READ_AHEAD_BYTES:
+            return PARTITION_BYTES
+
+        share_bytes = READ_AHEAD_BYTES // len(self.positions)
+        return min(max(share_bytes, MIN_FETCH_BYTES), PARTITION_BYTES)
 
     def _hurry(self, position: Position, session: FetchSession) -> None:
         """A node answers in order, so a fetch that waits there is left behind on its connection."""
@@ -228,7 +255,7 @@ class Fetcher:
     def _close_stale_spare(self, session: FetchSession) -> None:
         for node_id, its in self._sessions.items():
             spare = self._cluster.open_connection(node_id, _purpose_of(session)) if its is session else None
-            if spare is not None and spare.is_unused_since(self._loop.time() - MAX_SPARE_S):
+            if spare is not None and spare.is_unused_since(self._clock.monotonic() - MAX_SPARE_S):
                 spare.close()
 
     def _leave_session(self, position: Position) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from walrusmq.client.errors import ClientError, counted
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
 
 CHECK_S = 0.25
@@ -37,6 +38,7 @@ class Outages:
         self._timeout_s = timeout_s
         self._give_up = give_up
         self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._outages: dict[object, Outage] = {}
         self._check: asyncio.TimerHandle | None = None
 
@@ -45,7 +47,7 @@ class Outages:
 
     def record(self, what: object, problem: ClientError) -> float:
         """Record a failure. Returns for how many seconds there has been no success."""
-        now = self._loop.time()
+        now = self._clock.monotonic()
         outage = self._outages.setdefault(what, Outage(now, problem))
         outage.problem = problem
         if self._check is None:
@@ -63,7 +65,7 @@ class Outages:
     def _report(self) -> None:
         self._check = self._loop.call_later(CHECK_S, self._report) if self._outages else None
 
-        now = self._loop.time()
+        now = self._clock.monotonic()
         lasting = [
             outage for outage in self._outages.values() if now - outage.began >= SILENCE_S and not outage.is_logged
         ]

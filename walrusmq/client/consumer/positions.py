@@ -7,7 +7,7 @@ out* to the user's code. It is then *in progress* until it is *handled* (see ``p
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator
 from struct import Struct
 
@@ -51,17 +51,20 @@ class Position:
         "_before_seeks",
         "_chunks",
         "_handed",
-        "_handled",
         "_header",
+        "_open_bytes",
         "_origin",
         "_skips",
         "_unhandled",
         "_unpacked_bytes",
         "at",
+        "attempts",
         "buffered_bytes",
         "claims",
         "committed",
+        "epoch",
         "error",
+        "fetch_bytes",
         "fetched",
         "hand",
         "holds",
@@ -99,6 +102,12 @@ class Position:
         """The offset that the group is known to have."""
         self.until: int | None = None
         """The offset at which ``read(until="end")`` stops. None until it has been looked up."""
+        self.epoch = 0
+        """Changes with each seek, rewind and removal. A record that was read in an older epoch is stale."""
+        self.attempts = 0
+        """How many handlers of ``process`` are running, including those of stale records."""
+        self.fetch_bytes = PARTITION_BYTES
+        """How much the next fetch asks for."""
         self._unpacked_bytes = 0
         self._forget(offset)
 
@@ -111,6 +120,8 @@ class Position:
         self._start(offset)
 
     def _start(self, offset: int | None) -> None:
+        self.epoch += 1
+        self._open_bytes = 0
         self.fetched = offset
         """The next offset to fetch."""
         self.buffered_bytes = 0
@@ -125,8 +136,7 @@ class Position:
         """The error to raise after the buffered records."""
 
         self.unpacked: list[Record] = []
-        self._unhandled: deque[int] = deque()
-        self._handled: set[int] = set()
+        self._unhandled: OrderedDict[int, None] = OrderedDict()
         self._after = offset
         self._batches: deque[memoryview | range] = deque()
         """The fetched batches. A range stands for markers and aborted records. Adjacent ranges are merged."""
@@ -176,6 +186,20 @@ class Position:
             offset = origin
         self.seek(offset)
 
+    def keep_unfinished(self, own_offset: int, offset: int) -> int:
+        """Return where a seek to ``offset`` must go if it comes from the handler of the record at ``own_offset``.
+
+        Handlers run concurrently, so earlier records may be unfinished. Those come again, and only the records from
+        the handler's own up to ``offset`` are skipped.
+        """
+        finished = self.finished
+        if finished is None or finished >= min(own_offset, offset):
+            return offset
+
+        self.move(finished)
+        self.uncommitted = self.uncommitted.without(range(own_offset, offset))
+        return finished
+
     def confirm(self, offset: int) -> None:
         """Record that the coordinator has stored this offset."""
         self.committed = offset
@@ -221,7 +245,7 @@ class Position:
     @property
     def finished(self) -> int | None:
         """The offset up to which all records have been handled."""
-        offset = self._unhandled[0] if self._unhandled else self._offset_at(self.at - self.hand)
+        offset = next(iter(self._unhandled)) if self._unhandled else self._offset_at(self.at - self.hand)
         return offset if offset is None else min([offset, *self.claims.values()])
 
     @property
@@ -274,14 +298,22 @@ class Position:
 
     def begin(self, offset: int) -> None:
         """Mark a record as being handled concurrently."""
-        self._unhandled.append(offset)
+        self._unhandled[offset] = None
 
     def finish(self, offset: int) -> None:
         """Mark a record from `begin` as handled. Earlier records may still be in progress."""
-        if self._unhandled and self._unhandled[0] <= offset <= self._unhandled[-1]:  # otherwise there was a seek
-            self._handled.add(offset)
-        while self._unhandled and self._unhandled[0] in self._handled:
-            self._handled.remove(self._unhandled.popleft())
+        del self._unhandled[offset]
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of the buffered batches, and of the unpacked one."""
+        return self.buffered_bytes + self._open_bytes
+
+    @property
+    def has_unread(self) -> bool:
+        """Like `has_records`, but markers and the end of a finished batch don't count."""
+        is_inside_batch = self._chunks is not None and (self._after or 0) <= self._header.last_offset
+        return self.at < len(self.unpacked) or is_inside_batch or self.buffered_bytes > 0
 
     @property
     def wants_more(self) -> bool:
@@ -395,6 +427,7 @@ class Position:
 
                 header, body = unpack(batch, MAX_UNPACKED_BYTES)
                 self._header = header
+                self._open_bytes = len(body)
                 self._unpacked_bytes = self._unpacked_bytes + len(body)
                 self._chunks = decode_records(*self.where, header, body)
             records = next(self._chunks, None)
@@ -407,6 +440,7 @@ class Position:
 
         if records is None:
             self._chunks = None
+            self._open_bytes = 0
             self._after = max(start, self._header.last_offset + 1)
             return
 

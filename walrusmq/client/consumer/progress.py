@@ -8,9 +8,9 @@ If another task reads meanwhile, the first holder keeps its records in progress 
 from __future__ import annotations
 
 import asyncio
-import logging
 import threading
 import weakref
+from collections.abc import Iterator
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -18,11 +18,11 @@ from typing import Any, NamedTuple, TypeVar
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.loop_exits import WatchedLoop
 from walrusmq.client.consumer.positions import Position
-
-LONG_CLAIM_S = 60.0
-"""A warning is logged if a record holds back commits for this long while others read on."""
-
-log = logging.getLogger("walrusmq.client")
+from walrusmq.client.handlers import (
+    described,
+)
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.runtime.clock import perf_counter
 
 T = TypeVar("T")
 Holder = asyncio.Task[Any] | threading.Thread
@@ -36,10 +36,21 @@ _crashed: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
 class Claim(NamedTuple):
-    """A partition in which an earlier holder still has records in progress, and when to warn about that."""
+    """A partition in which an earlier holder still has records in progress, and since when."""
 
     position: Position
-    warn_at: float
+    since: float
+
+
+class Holdup(NamedTuple):
+    """A record that keeps its partition from being committed any further."""
+
+    where: TopicPartition
+    offset: int
+    cause: str
+    since: float
+    attempt_since: float
+    """When the program last got the record. ``max_poll_interval_ms`` counts from then."""
 
 
 class HandedRecords:
@@ -50,6 +61,8 @@ class HandedRecords:
         """Where the last records came from."""
         self.advanced = asyncio.Event()
         """Set whenever records stop being in progress."""
+        self.read_at = perf_counter()
+        """When the program last asked for records or got some, give or take a partition's turn."""
         self._fetcher = fetcher
         self._holder: Holder | None = None
         self._ended_loop: tuple[WatchedLoop, int] | None = None
@@ -63,6 +76,7 @@ class HandedRecords:
         """Make the caller the holder of the records that this position hands out next."""
         self._take_over()
         self.position = position
+        self.read_at = perf_counter()
 
     def finish(self) -> None:
         """Mark the caller's records as handled."""
@@ -74,13 +88,6 @@ class HandedRecords:
             self._settle_claims()
         if _PARENT.get() is not self._holder:
             _PARENT.set(self._holder)
-
-    def finish_concurrent(self, position: Position, offset: int) -> None:
-        """Mark a record of ``process()`` as handled."""
-        position.finish(offset)
-        if not position.is_in_progress:
-            self._fetcher.recheck(position)
-            self.advanced.set()
 
     def _finish_last(self) -> None:
         position = self.position
@@ -101,7 +108,7 @@ class HandedRecords:
         holder = self._holder
         if position is not None and holder is not None and position.hand:
             position.claim(holder)
-            self._claims[holder] = Claim(position, asyncio.get_running_loop().time() + LONG_CLAIM_S)
+            self._claims[holder] = Claim(position, self.read_at)
         self._finish_last()
         self._holder = caller
         if isinstance(caller, threading.Thread):
@@ -167,16 +174,31 @@ class HandedRecords:
         if handed_records == self.position.at and not is_cancelled and loop.has_ended_with_break():
             self._finish_last()
 
-    def warn_of_long_claims(self) -> None:
-        """Log a warning for each claim that has held back commits for `LONG_CLAIM_S`."""
-        now = asyncio.get_running_loop().time()
-        for holder, (position, warn_at) in self._claims.items():
-            if now >= warn_at and holder in position.claims:
-                self._claims[holder] = Claim(position, float("inf"))
-                log.warning(
-                    "commits of %s stay at offset %d until %r, which got that record, asks for more or calls commit()",
-                    *(position, position.claims[holder], holder),
-                )
+    def holdups(self) -> Iterator[Holdup]:
+        """The first record in progress of each holder."""
+        for holder, (position, since) in self._claims.items():
+            if holder in position.claims:
+                yield Holdup(position.where, position.claims[holder], _describe_holder(holder), since, since)
+
+        last = self.position
+        if last is not None and last.hand and self._holder is not None:
+            offset = last.unpacked[last.at - last.hand].offset
+            yield Holdup(last.where, offset, _describe_holder(self._holder), self.read_at, self.read_at)
+
+    def describe_crash(self) -> str | None:
+        """Say how the task or thread that read last has ended, if that was by an exception."""
+        holder = self._holder
+        if isinstance(holder, threading.Thread):
+            return f"{holder.name}, which read its records, has crashed" if holder in _crashed else None
+
+        if holder is None or not holder.done() or holder.cancelled() or (error := holder.exception()) is None:
+            return None
+        return f"{holder.get_name()}, which read its records, has crashed with {described(error)!r}"
+
+
+def _describe_holder(holder: Holder) -> str:
+    name = holder.get_name() if isinstance(holder, asyncio.Task) else holder.name
+    return f"{name} got that record, and has neither asked for more nor called commit()"
 
 
 def current_holder() -> Holder | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from functools import partial
@@ -17,11 +18,16 @@ from time import monotonic
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import GROUP, USER, Position
 from walrusmq.client.consumer.progress import HandedRecords
+from walrusmq.client.consumer.stalls import StallWatch
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.topic_watch import TopicWatch
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
+from walrusmq.client.handlers import (
+    FIRST_WARNING_S,
+)
 from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.client_clock import TURN_S, client_clock
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
@@ -30,8 +36,8 @@ from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.clock import perf_counter
 
-YIELD_S = 0.01
-"""How often reading yields to the event loop. Otherwise a user's loop that never awaits would stop the heartbeats."""
+GAP_SHARE = 0.5
+"""In this part of the time for a stop or a revocation, ``process`` may still fill gaps: see ``dispatcher``."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -42,6 +48,7 @@ class Reader:
     def __init__(self, cluster: Cluster, fetcher: Fetcher, subscription: Subscription, first_timestamp: int) -> None:
         self.fetcher = fetcher
         self.progress = HandedRecords(fetcher)
+        self.stalls = StallWatch(fetcher, self.progress)
         self.topics = TopicWatch(cluster, fetcher, subscription)
 
         self.is_rebalancing = False
@@ -51,13 +58,38 @@ class Reader:
         """A partition that was dropped with records that no commit covers. A transaction can't commit after that."""
 
         self.loop = asyncio.get_running_loop()
-        self._leaving: Collection[TopicPartition] = ()
+        self.leaving: Collection[TopicPartition] = ()
         """The partitions that the group is waiting to take away."""
+        self.fill_until = -math.inf
+        """Until when ``process`` may fill the gaps of those partitions."""
+
+        self._clock = client_clock()
         self._cluster = cluster
         self._yield_at = 0.0
         self._first_timestamp = first_timestamp
         self._first_seen: dict[str, tuple[bytes, int]] = {}
         """The id and the partition count that each topic had when the consumer subscribed to it."""
+
+    def begin_read(self) -> None:
+        """Mark the caller's last records as handled, because it asks for more."""
+        self._cluster.check_caller()
+        now = perf_counter()
+        if now - self.progress.read_at >= FIRST_WARNING_S:  # a program that blocks can't be named any earlier
+            self.stalls.warn()
+
+        self.progress.finish()
+        self.progress.read_at = now
+
+    async def _end_turn(self) -> None:
+        """Let the clients do their due work, and send the present partition to the back of the queue."""
+        await self._clock.catch_up()
+        self._yield_at = monotonic() + TURN_S
+        self.begin_read()  # another task may have read meanwhile
+
+        if (position := self.progress.position) is not None:
+            self.fetcher.recheck(position)
+            if not self.fetcher.is_full:
+                self.progress.position = None
 
     async def poll(self, requested: Collection[Position] | None = None) -> Position | None:
         """Mark the caller's last records as handled, and wait for a position that has unpacked records.
@@ -66,13 +98,10 @@ class Reader:
         """
         fetcher = self.fetcher
         progress = self.progress
-        self._cluster.check_caller()
-        progress.finish()
+        self.begin_read()
 
         if monotonic() > self._yield_at:
-            await asyncio.sleep(0)
-            self._yield_at = monotonic() + YIELD_S
-            progress.finish()  # another task may have read meanwhile
+            await self._end_turn()
         if fetcher.failure is not None:
             raise fetcher.failure
 
@@ -83,7 +112,7 @@ class Reader:
 
         for position in fetcher.readable:
             if requested is None or position in requested:
-                await asyncio.sleep(0)  # with a large backlog, nothing else would yield to the event loop
+                await self._clock.catch_up()  # with a large backlog, nothing else would yield to the event loop
                 if not position.is_readable:
                     return None
                 progress.begin(position)
@@ -106,6 +135,24 @@ class Reader:
                 self.fetcher.recheck(position)
         return has_records
 
+    def take(self, position: Position, end: float) -> Record | None:
+        """Return a partition's next record before ``end``. It is in progress until `Position.finish`."""
+        if position.hand:  # a loop reads beside `process`, and must keep its records
+            self.progress.finish()
+
+        if position.at == len(position.unpacked):
+            if not position.is_readable or (position.next_offset or 0) >= end or not self._unpack(position):
+                return None
+            self.fetcher.recheck(position)
+
+        record = position.unpacked[position.at]
+        if record.offset >= end:
+            return None
+
+        position.at += 1
+        position.begin(record.offset)
+        return record
+
     async def each(self) -> AsyncIterator[Record]:
         """All records, one by one."""
         while True:
@@ -122,12 +169,14 @@ class Reader:
                 if monotonic() > self._yield_at:
                     break
 
-    async def each_until_end(self) -> AsyncIterator[Record]:
-        """Yield records up to each partition's current end. Paused, deleted and revoked partitions are left out."""
+    async def find_unfinished(self) -> AsyncIterator[set[Position]]:
+        """Fix each partition's end, and keep yielding the partitions that aren't handled up to there.
+
+        Paused, deleted and revoked partitions are left out.
+        """
         assigned = self.fetcher.positions.values()
         backoff = None
         is_first = True
-        self.progress.finish()
         for assigned_position in assigned:
             assigned_position.until = None
 
@@ -138,20 +187,25 @@ class Reader:
                 problem = await self._find_ends()
                 is_first = is_first and isinstance(problem, ConnectError)
 
-            left = {position for position in assigned if self._has_more(position)}
+            left = {position for position in assigned if self.is_unfinished(position)}
             if left:
                 backoff = None
+                yield left
             elif problem is not None:
                 await backoff.wait("finding the ends of the partitions", problem)
-            elif self.is_rebalancing and not (self.is_in_transaction and self._leaving):
+            elif self.is_rebalancing and not (self.is_in_transaction and self.leaving):
                 await self.fetcher.change()
             elif not any(map(self._lacks_end, assigned)):
                 return
 
+    async def each_until_end(self) -> AsyncIterator[Record]:
+        """Yield records up to each partition's current end."""
+        self.begin_read()
+        async for left in self.find_unfinished():
             while left:
                 position = await self.poll(left)
                 if position is None:
-                    left = {position for position in left if self._has_more(position)}
+                    left = {position for position in left if self.is_unfinished(position)}
                     continue
 
                 records = position.unpacked
@@ -165,12 +219,12 @@ class Reader:
                     if monotonic() > self._yield_at:
                         break
 
-                if not self._has_more(position):
+                if not self.is_unfinished(position):
                     left.remove(position)
-            self.progress.finish()
+            self.begin_read()
 
     def _is_read(self, position: Position) -> bool:
-        if self.is_in_transaction and position.where in self._leaving:  # the group waits for the transaction's end
+        if self.is_in_transaction and position.where in self.leaving:  # the group waits for the transaction's end
             return False
         is_there = not position.is_gone or position.has_records
         return is_there and USER not in position.holds and self.fetcher.has(position)
@@ -178,7 +232,11 @@ class Reader:
     def _lacks_end(self, position: Position) -> bool:
         return position.until is None and self._is_read(position)
 
-    def _has_more(self, position: Position) -> bool:
+    def is_unfinished(self, position: Position) -> bool:
+        """Whether a partition has records before its end that are unread, or that ``process`` works on."""
+        if self.stalls.dispatchers and (position.attempts or (position.is_shared and self._is_read(position))):
+            return True
+
         end = position.until
         offset = position.next_offset
         return end is not None and self._is_read(position) and (offset is None or offset < end)
@@ -211,8 +269,10 @@ class Reader:
 
     async def has_records_by(self, deadline: float) -> bool:
         """Wait until `poll` has work, or until this deadline on the event loop's clock."""
-        self._cluster.check_caller()
-        self.progress.finish()
+        self.begin_read()
+        if self._clock.is_behind:
+            await self._end_turn()
+
         loop = asyncio.get_running_loop()
         limit = asyncio.timeout_at(deadline)
         if is_frozen(loop) and deadline > loop.time():
@@ -221,6 +281,7 @@ class Reader:
             async with limit:
                 while not self.fetcher.readable:
                     await self.fetcher.change()
+                    self.begin_read()
         except TimeoutError:
             if not limit.expired():
                 raise
@@ -345,7 +406,8 @@ class Reader:
         for position in positions:
             self.fetcher.hold(position, GROUP)
 
-        self._leaving = partitions
+        self.leaving = partitions
+        self.fill_until = perf_counter() + timeout_s * GAP_SHARE
         try:
             async with asyncio.timeout(timeout_s):
                 while any(map(self._is_needed, positions)):
@@ -357,13 +419,14 @@ class Reader:
                 "records of %s have been in progress for %g s; another member will get them too", slow, timeout_s
             )
         finally:
-            self._leaving = ()
+            self.leaving = ()
 
         for position in positions:
             self.progress.rewind(position)
 
     def _is_needed(self, position: Position) -> bool:
-        return position.is_in_progress or (self.is_in_transaction and position.has_uncommitted)
+        is_busy = position.is_in_progress or position.attempts > 0
+        return is_busy or (self.is_in_transaction and position.has_uncommitted)
 
     def stop(self) -> None:
         """Pause all partitions, and rewind each to its first record that is still in progress."""

@@ -6,6 +6,7 @@ import asyncio
 import logging
 
 from walrusmq.client.errors import ClientError, ConnectError, Timeout
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.runtime.backoff import Backoff
@@ -21,15 +22,16 @@ class RequestBackoff:
 
     def __init__(self, timeout_s: float) -> None:
         self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._timeout_s = timeout_s
-        self._deadline = self._loop.time() + timeout_s
+        self._deadline = self._clock.monotonic() + timeout_s
         self._pauses = Backoff(FIRST_BACKOFF_S, LAST_BACKOFF_S)
         self._has_warned = False
 
     @property
     def left_s(self) -> float:
         """The time until the deadline."""
-        return self._deadline - self._loop.time()
+        return self._deadline - self._clock.monotonic()
 
     async def wait(self, what: str, problem: ClientError | None) -> None:
         """Wait before the next attempt. If no time is left, raise ``problem``, or Timeout if that is None."""

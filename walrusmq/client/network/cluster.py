@@ -24,6 +24,7 @@ from walrusmq.client.errors import (
 from walrusmq.client.metadata import NOBODY, Metadata, Node, Topic, can_name_a_topic
 from walrusmq.client.network.addresses import parse_addresses
 from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import MAX_THROTTLE_S, Connection
 from walrusmq.client.network.failed_paths import FailedPaths
 from walrusmq.client.network.login import Login, SecuredServers, TokenProvider
@@ -75,15 +76,16 @@ def bounded(method: Method) -> Method:
         cluster.check_caller()
         loop = asyncio.get_running_loop()
         limit_s = cluster.request_timeout_s + GRACE_S
-        latest = loop.time() + limit_s + MAX_THROTTLE_S
+        clock = client_clock()
+        began = clock.monotonic()
         limit = asyncio.timeout(None)
         timer: asyncio.TimerHandle
 
         def expire() -> None:
             nonlocal timer
-            deadline = min(cluster.throttled_until + limit_s, latest)
-            if deadline > loop.time():
-                timer = loop.call_at(deadline, expire)
+            since = min(max(cluster.throttled_until, began), began + MAX_THROTTLE_S)
+            if (left_s := since + limit_s - clock.monotonic()) > 0:
+                timer = loop.call_later(left_s, expire)
             else:
                 limit.reschedule(loop.time())
 
@@ -160,6 +162,8 @@ class Cluster:
         self.check_caller()
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
+        client_clock().add(self)
+
         try:
             await self._learn_nodes()
             if (UNKNOWN_NODE, "") in self._connections:
@@ -213,6 +217,8 @@ class Cluster:
         if self.is_forked:
             return
         self._is_closed = True
+        client_clock().remove(self)
+
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -221,9 +227,14 @@ class Cluster:
             connection.close()
         self._connections.clear()
 
+    def pending_work(self) -> list[asyncio.Future[Any]]:
+        """The connection attempts and the requests that are under way, except for long polls."""
+        answers = [answer for connection in self._connections.values() for answer in connection.pending_answers()]
+        return [work for work in (*self._tasks, *answers) if not work.done()]
+
     @property
     def throttled_until(self) -> float:
-        """When the last pause that a broker has asked for ends, by the event loop's clock."""
+        """When the last pause that a broker has asked for ends, by the `ClientClock`."""
         return max((connection.throttled_until for connection in self._connections.values()), default=-math.inf)
 
     async def ask(self, request: Any, *, version: int | None = None) -> Any:
@@ -331,7 +342,7 @@ class Cluster:
         connection = self._best_connection()
         if connection is not None and (better := self._better_addresses(connection)):
             search = self._search_among(better)
-            wait_s = self._search_began + SWITCH_WAIT_S - asyncio.get_running_loop().time()
+            wait_s = self._search_began + SWITCH_WAIT_S - client_clock().monotonic()
             await asyncio.wait([search], timeout=max(wait_s, 0))
             connection = self._best_connection()
 
@@ -379,7 +390,7 @@ class Cluster:
 
         if self._search is None or self._search.done():
             self._search = self._shared_task(self._connect_to_any(addresses))
-            self._search_began = asyncio.get_running_loop().time()
+            self._search_began = client_clock().monotonic()
         return self._search
 
     def _distrust_silent(self, timed_out: Connection, silent_s: float) -> None:
@@ -389,7 +400,7 @@ class Cluster:
         them would repeat their work.
         """
         # The fault may have begun a little after the silence, so only its second half counts.
-        since = asyncio.get_running_loop().time() - silent_s / 2
+        since = client_clock().monotonic() - silent_s / 2
         for (_, purpose), connection in self._connections.items():
             if connection.lost is not None or connection.received_at >= since:
                 continue

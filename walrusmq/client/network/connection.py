@@ -14,6 +14,7 @@ from socket import gaierror
 from typing import Any, NamedTuple, cast
 
 from walrusmq.client.errors import ConnectError
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.login import Login, LoginFailed, NoToken
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.foreign import foreign_protocol
@@ -64,6 +65,7 @@ CLIENT_CERTIFICATE = "it may expect a client certificate, or reject this one (ss
 AT_A_LIMIT = "have too many connections (max.connections, max.connections.per.ip)"
 WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have joined."""
+LONG_POLLS = WAIT_FOR_OTHERS | {schema_of(FetchRequest).api_key}
 RENEW_AT = 0.8
 """After this fraction of a SASL session's lifetime, the connection re-authenticates before it sends more (KIP-368)."""
 SASL_HANDSHAKE = 17
@@ -103,7 +105,7 @@ class DelayedRequest(NamedTuple):
 
 
 class ExpiringLogin(NamedTuple):
-    """A login that will expire. ``renew_at`` is by the event loop's clock."""
+    """A login that will expire. ``renew_at`` is by the event loop's clock, since the broker counts real time."""
 
     login: Login
     timeout_s: float
@@ -125,7 +127,7 @@ class Connection(asyncio.BufferedProtocol):
         self.lost: ConnectError | None = None
         """Why the connection is closed; None while it is open."""
         self.throttled_until = -math.inf
-        """When the last pause ends, by the event loop's clock."""
+        """When the last pause ends, by the `ClientClock`."""
         self.features: dict[str, int] = {}
         """The levels of the cluster's features when the connection was opened (KIP-584)."""
         self.on_timeout: Callable[[Connection, float], None] = lambda connection, silent_s: None
@@ -144,6 +146,7 @@ class Connection(asyncio.BufferedProtocol):
 
         self._client_id = client_id
         self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._frames = FrameReader(memoryview(bytearray(RECEIVE_BUFFER_BYTES)), MAX_RESPONSE_BYTES)
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[InFlightRequest] = deque()
@@ -156,7 +159,8 @@ class Connection(asyncio.BufferedProtocol):
         self._versions: dict[int, tuple[int, int]] = {API_VERSIONS: (0, FIRST_VERSION_WITH_A_NAME)}
 
         self._watch: asyncio.TimerHandle | None = None
-        self._progressed_at = self._loop.time()
+        self._watch_at = 0.0
+        self._progressed_at = self._clock.monotonic()
         self._written_at = -math.inf
         self._checked_upload_bytes = 0
         self._has_warned = False
@@ -187,12 +191,12 @@ class Connection(asyncio.BufferedProtocol):
             ip_addresses = await _resolve_or_warn(host)
 
             # A frozen broker's kernel still accepts connections, so an address only wins with an answer.
-            async with asyncio.timeout(timeout_s):
+            async with client_clock().timeout(timeout_s):
                 connection = await first_to_connect(ip_addresses, greet, most_telling)
 
             if login is not None:
                 with connection._closed_on_error():
-                    async with asyncio.timeout(timeout_s):
+                    async with client_clock().timeout(timeout_s):
                         await connection._log_in(login, timeout_s)
         except LoginFailed as error:
             raise _explain_refused_login(error, address) from error.__cause__
@@ -268,10 +272,10 @@ class Connection(asyncio.BufferedProtocol):
 
     async def _renew(self, session: ExpiringLogin) -> None:
         """Re-authenticate. The broker answers pending requests first, so their remaining time extends the timeout."""
-        now = self._loop.time()
+        now = self._clock.monotonic()
         timeout_s = session.timeout_s + max([now, *map(self._deadline_of, self._unanswered)]) - now
         try:
-            async with asyncio.timeout(timeout_s):
+            async with client_clock().timeout(timeout_s):
                 await self._log_in(session.login, timeout_s)
         except LoginFailed as error:
             self.close(_explain_refused_login(error, self.address))
@@ -345,7 +349,7 @@ class Connection(asyncio.BufferedProtocol):
     def _write(self, request: InFlightRequest, frame: bytes, expects_response: bool) -> None:
         assert self._transport is not None
         self._transport.write(frame)
-        request.sent_at = self._written_at = self._loop.time()
+        request.sent_at = self._written_at = self._clock.monotonic()
 
         if not self._unanswered and not self._unwritten:
             self._note_progress()  # silence only counts while a request is pending
@@ -383,6 +387,11 @@ class Connection(asyncio.BufferedProtocol):
         """Send a request that has no effect, so that the connection times out if it is dead."""
         self.send(MetadataRequest(topics=[]), timeout_s)
 
+    def pending_answers(self) -> list[asyncio.Future[Any]]:
+        """The answers that a healthy broker gives at once."""
+        requests = (*self._unanswered, *self._unwritten)
+        return [request.answer for request in requests if request.api_key not in LONG_POLLS]
+
     def is_unused_since(self, time: float) -> bool:
         """Whether no request is pending, and none was written after this time."""
         return self._written_at < time and not (self._unanswered or self._unwritten or self._held)
@@ -415,10 +424,12 @@ class Connection(asyncio.BufferedProtocol):
     def _check_at(self, when: float) -> None:
         """Check the connection's progress at this time, unless an earlier check is planned."""
         if self._watch is not None:
-            if self._watch.when() <= when:
+            if self._watch_at <= when:
                 return
             self._watch.cancel()
-        self._watch = self._loop.call_at(when, self._check_progress)
+
+        self._watch_at = when
+        self._watch = self._loop.call_later(when - self._clock.monotonic(), self._check_progress)
 
     def _check_progress(self) -> None:
         """Close the connection if a request is overdue. Warn if the broker is silent."""
@@ -431,7 +442,7 @@ class Connection(asyncio.BufferedProtocol):
             return
 
         # On a lost path, give up early enough for a retry within the caller's own time limit.
-        now = self._loop.time()
+        now = self._clock.monotonic()
         silent_s = now - self._progressed_at
         deadline = self._deadline_of(first)
         name = API_BY_KEY[first.api_key].name
@@ -463,7 +474,7 @@ class Connection(asyncio.BufferedProtocol):
             log.warning("%s can't be reached: the latest records with acks=0 may be lost", self.address)
             self._time_out("no packet gets through: the host or the network is down")
         elif self._checked_upload_bytes:
-            self._check_at(self._loop.time() + CHECK_S)
+            self._check_at(self._clock.monotonic() + CHECK_S)
 
     def _is_path_lost(self) -> bool:
         """Whether packets get no reply at all. The kernel of a broker that is only busy still replies."""
@@ -477,15 +488,15 @@ class Connection(asyncio.BufferedProtocol):
 
     def _time_out(self, message: str) -> None:
         self.close(ConnectError(ConnectError.TIMEOUT, self.address, message))
-        self.on_timeout(self, self._loop.time() - self._progressed_at)
+        self.on_timeout(self, self._clock.monotonic() - self._progressed_at)
 
     def _note_progress(self) -> None:
         """Restart the timeouts and the warning of silence. While throttled, they start when the pause ends."""
-        self._progressed_at = max(self._loop.time(), self.throttled_until)
+        self._progressed_at = max(self._clock.monotonic(), self.throttled_until)
 
     def _throttle(self, pause_s: float) -> None:
         """Send nothing for this long, and extend the deadlines of pending requests by the same time."""
-        now = self._loop.time()
+        now = self._clock.monotonic()
         added_s = now + pause_s - max(now, self.throttled_until)
         if added_s <= 0:
             return
@@ -501,7 +512,7 @@ class Connection(asyncio.BufferedProtocol):
 
         if self._pause is not None:
             self._pause.cancel()
-        self._pause = self._loop.call_at(self.throttled_until, self._end_pause)
+        self._pause = self._loop.call_later(pause_s, self._end_pause)
 
     def _end_pause(self) -> None:
         self._pause = None
@@ -581,9 +592,16 @@ class Connection(asyncio.BufferedProtocol):
 
 
 async def _resolve_or_warn(host: str) -> list[str]:
-    warning = asyncio.get_running_loop().call_later(SILENCE_S, log.warning, "still waiting for DNS to resolve %s", host)
+    clock = client_clock()
+    began = clock.monotonic()
+
+    def warn() -> None:
+        if clock.monotonic() - began >= SILENCE_S / 2:  # otherwise the program has blocked the loop
+            log.warning("still waiting for DNS to resolve %s", host)
+
+    warning = asyncio.get_running_loop().call_later(SILENCE_S, warn)
     try:
-        return await resolve(host)
+        return await resolve(host, clock.timeout)
     finally:
         warning.cancel()
 

@@ -10,4 +10,6 @@ from walrusmq._moved import forward_classes
 if TYPE_CHECKING:
     from walrusmq.client.producer.producer import Producer as Producer
 
+__all__ = ["Producer"]
+
 __getattr__ = forward_classes(__name__, "producer")

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from walrusmq.client.metadata import NOBODY, Metadata
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.producer.accumulator import STALL_S, Accumulator
 from walrusmq.client.producer.batch import Batch, Delivery, PartitionQueue
 
@@ -46,7 +47,7 @@ class Pacer:
         """The ids of the backlogged leaders. NOBODY stands for the records that have no working leader."""
         self._accumulator = accumulator
         self._metadata = metadata
-        self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._window_s = accumulator.timeout_s * QUEUEING_FRACTION
         self._periods: deque[Period] = deque(maxlen=PERIODS)
         self._slow_until = -math.inf
@@ -64,7 +65,7 @@ class Pacer:
         if len(self._accumulator.unfinished) == 1 and batch.size_bytes < MIN_SAMPLE_BYTES:
             return
 
-        now = self._loop.time()
+        now = self._clock.monotonic()
         timeout_s = self._accumulator.timeout_s
         waited_s = now - (batch.deadline - timeout_s)
         if waited_s > STALL_S and self.backlogged:
@@ -135,11 +136,11 @@ class Pacer:
             return
 
         is_room_used_up = self._acknowledged_bytes + pending_bytes >= self._recount_at_bytes
-        if is_room_used_up or self._loop.time() - self._counted_at >= self._window_s / PERIODS:
+        if is_room_used_up or self._clock.monotonic() - self._counted_at >= self._window_s / PERIODS:
             self._recount()
 
     def _recount(self) -> None:
-        self._counted_at = self._loop.time()
+        self._counted_at = self._clock.monotonic()
         rooms = {leader: self._window_bytes(leader) - size for leader, size in self._backlog_bytes().items()}
         self.backlogged = {leader for leader, room_bytes in rooms.items() if room_bytes < 0}
 
@@ -153,7 +154,7 @@ class Pacer:
 
     def _backlog_bytes(self) -> Counter[int]:
         """What waits for each leader. An outage may fill the whole buffer, unless the network was slow before it."""
-        is_slow = self._loop.time() < self._slow_until
+        is_slow = self._clock.monotonic() < self._slow_until
         backlogs: Counter[int] = Counter()
         for batch in self._accumulator.unfinished:
             leader = self._working_leader(batch.queue)
@@ -163,7 +164,7 @@ class Pacer:
         return backlogs
 
     def _window_bytes(self, leader: int) -> int:
-        since = self._loop.time() - self._window_s
+        since = self._clock.monotonic() - self._window_s
         recent_bytes = sum(period.acknowledged_bytes[leader] for period in self._periods if period.began >= since)
         return max(recent_bytes, MIN_WINDOW_BYTES)
 

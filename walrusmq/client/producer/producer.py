@@ -16,6 +16,7 @@ from walrusmq.client.consumer.transactional_offsets import Consumed, GroupConsum
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.producer.accumulator import STALL_S, Accumulator
@@ -69,7 +70,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             them.
         compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. For snappy and zstd, install
             WalrusMQ with its ``codecs`` extra.
-        linger_ms: How long a record may wait for more records to fill its batch.
+        linger_ms: How long a record may wait for more records to fill its batch, up to half the delivery timeout.
         batch_bytes: The size limit of a batch before compression, at most 1 MiB. A larger record gets its own batch.
         max_buffer_bytes: The limit for all undelivered records. If stalled partitions fill the buffer, the other
             partitions may exceed the limit by a quarter.
@@ -121,7 +122,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
         self._acks = ACKS[acks]
         self._codec = codec_named(compression_type)
-        self._linger_s = linger_ms / 1000
+        self._linger_s = min(linger_ms, delivery_timeout_ms / 2) / 1000
         self._max_buffer_bytes = max_buffer_bytes
         self._request_timeout_ms = request_timeout_ms
 
@@ -131,6 +132,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         self._loading = asyncio.Lock() if is_loading else None
         """Keeps records in order while a serializer loads a schema."""
         self._last_topic: str | None = None
+        self._checked_ms = 0
+        """When `enqueue` last checked whether its caller blocks the event loop."""
         self._is_plain = key_serializer is None and value_serializer is None and tracer is None
 
         self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, is_idempotent=self._acks == -1)
@@ -271,7 +274,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         """Accept a record, and wait only if the brokers can't keep up. The delivery reports the outcome.
 
         It waits for room in a full buffer, and while the records that this task has enqueued are about to pile up
-        for longer than their deadline allows.
+        for longer than their deadline allows. If your code has blocked the event loop, it gives the records a moment
+        to leave.
 
         >>> async with Producer("localhost:9092") as producer:
         ...     deliveries = [await producer.enqueue("logs", f"line {number}") for number in range(1000)]
@@ -292,12 +296,16 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     delivery.index = index = run.next_index
                     run.next_index = index + 1
                     return delivery
+            if (now_ms := floor(time() * 1000.0)) != self._checked_ms:
+                self._yield_if_behind(now_ms)
             if accumulator.allowance_bytes > 0:
                 if type(key) is bytes:
                     packed = NO_HEADERS if headers is None else pack_headers(encode_headers(headers))
-                    return accumulator.add_keyed(topic, floor(time() * 1000.0), key, value, packed)
+                    return accumulator.add_keyed(topic, now_ms, key, value, packed)
                 if key is None and headers is None:
-                    return self._accept_keyless(topic, value)
+                    return self._accept_keyless(topic, value, now_ms)
+        elif (now_ms := floor(time() * 1000.0)) != self._checked_ms:
+            self._yield_if_behind(now_ms)
 
         if accumulator.allowance_bytes <= 0:
             await self._wait_if_deferred()
@@ -310,8 +318,14 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         await self._wait_for_room(topic, partition, checked[1])
         delivery = self._accept(topic, partition, *checked)
         self._require_sender().pacer.defer(delivery, has_choice=partition is None and key is None)
-        await asyncio.sleep(0)
+        await client_clock().catch_up()
         return delivery
+
+    def _yield_if_behind(self, now_ms: int) -> None:
+        """Make this call of `enqueue` take its slow path, which lets the event loop run, if the loop was blocked."""
+        self._checked_ms = now_ms
+        if self._accumulator.allowance_bytes > 0 and client_clock().is_behind:
+            self._accumulator.allow(0)
 
     async def _wait_if_deferred(self) -> None:
         """See `Pacer.defer`."""
@@ -331,9 +345,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             if value is not None and isinstance(self._value_serializer, LoadingSerializer):
                 await self._value_serializer._load_for(value, topic)
 
-    def _accept_keyless(self, topic: str, value: bytes) -> Delivery:
+    def _accept_keyless(self, topic: str, value: bytes, now_ms: int) -> Delivery:
         """Accept a record that has only a value. The second such record in a row for a topic starts a `ValueRun`."""
-        now_ms = floor(time() * 1000.0)
         size_bytes = RECORD_OVERHEAD_BYTES + len(value)
         delivery = self._accumulator.add(topic, None, (now_ms, None, value, NO_HEADERS), size_bytes)
         if topic == self._last_topic:
@@ -348,7 +361,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         timeout_s = self._accumulator.timeout_s
         stall = asyncio.get_running_loop().call_later(1.1 * STALL_S, sender.notify)
         try:
-            async with asyncio.timeout(timeout_s):
+            async with client_clock().timeout(timeout_s):
                 await sender.change()
                 while not self._find_room(topic, partition, key):
                     await sender.change()
@@ -569,7 +582,7 @@ def _parts_of(consumers: Iterable[GroupConsumer]) -> list[Consumed]:
 
 
 def _now() -> float:
-    return asyncio.get_running_loop().time()
+    return client_clock().monotonic()
 
 
 def codec_named(name: str | None) -> Codec:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.background_jobs import BackgroundJobs
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, Cluster
 from walrusmq.client.network.connection import Connection
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
@@ -65,6 +66,7 @@ class Routes:
         self._transactions = transactions
         self._changed = changed
         self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._used: dict[int, Connection] = {}
         self._hung_up: set[str] = set()
         self._avoided: set[str] = set()
@@ -241,7 +243,7 @@ class Routes:
 
         That restarts their sequence numbers, which needs a new producer epoch. So don't call this in a transaction.
         """
-        for name in self._accumulator.forget_idle(self._loop.time() - MAX_IDLE_S):
+        for name in self._accumulator.forget_idle(self._clock.monotonic() - MAX_IDLE_S):
             self._cluster.metadata.forget(name)
 
     async def _recheck(self) -> None:
@@ -308,7 +310,7 @@ class Routes:
                     accumulator.fail(accumulator.pop_batch(queue), problem)
 
         if waiting is not None:
-            waited_s = self._loop.time() - (waiting.deadline - accumulator.timeout_s)
+            waited_s = self._clock.monotonic() - (waiting.deadline - accumulator.timeout_s)
             is_missing = problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and waited_s > CREATION_TIMEOUT_S
             if not problem.is_retriable or is_missing:
                 accumulator.fail_unplaced(queues.name, problem)

@@ -15,6 +15,7 @@ from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, counted
 from walrusmq.client.network.background_jobs import guarded
 from walrusmq.client.network.backoff import FIRST_BACKOFF_S, LAST_BACKOFF_S
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.connection import Connection
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
@@ -102,6 +103,7 @@ class Sender:
         self._linger_s = linger_s
 
         self._loop = asyncio.get_running_loop()
+        self._clock = client_clock()
         self._next_pass: asyncio.TimerHandle | asyncio.Handle | None = None
         """Set while a send is scheduled."""
         self._is_lingering = False
@@ -169,7 +171,7 @@ class Sender:
 
     async def drain(self) -> None:
         """Wait until the records accepted so far are stored or have failed."""
-        began = self._loop.time()
+        began = self._clock.monotonic()
         while self._accumulator.holds_records_from(began):
             self.send_now()
             await self.change()
@@ -199,7 +201,7 @@ class Sender:
     def _run_pass(self) -> None:
         """Send a request to each leader, with what is ready for it."""
         self._next_pass = None
-        now = self._loop.time()
+        now = self._clock.monotonic()
 
         left_bytes = MAX_PASS_BYTES
         lacking: list[tuple[PartitionQueue, int]] = []
@@ -263,7 +265,7 @@ class Sender:
 
     def _wait_for(self, lacking: list[tuple[PartitionQueue, int]]) -> None:
         """Start the jobs that waiting records need, and fail the records that have expired or can never be sent."""
-        now = self._loop.time()
+        now = self._clock.monotonic()
         next_deadline = now + MAX_WAIT_S
 
         for topic, batch in list(self._accumulator.unplaced.items()):
@@ -286,7 +288,7 @@ class Sender:
 
         if self._expiry is not None:
             self._expiry.cancel()
-        self._expiry = self._loop.call_at(next_deadline, self._routes_changed)
+        self._expiry = self._loop.call_later(next_deadline - now, self._routes_changed)
 
     def _too_late(self, what: str) -> Timeout:
         return Timeout(
@@ -317,7 +319,7 @@ class Sender:
             topics.setdefault(name, TopicProduceData(name=name)).partition_data.append(data)
         request = ProduceRequest(acks=self._acks, timeout_ms=self._request_timeout_ms, topic_data=[*topics.values()])
 
-        left_s = min(batch.deadline for batch in batches) - self._loop.time()
+        left_s = min(batch.deadline for batch in batches) - self._clock.monotonic()
         try:
             version = None
             if self._transactions is not None:
@@ -436,7 +438,7 @@ class Sender:
                 self._accumulator.put_back(batch)
                 self.send_now()
 
-        is_late = self._loop.time() >= batch.deadline
+        is_late = self._clock.monotonic() >= batch.deadline
         if is_late or (pause_s and is_frozen(self._loop)):
             batch.attempts += 1
             self._fail(batch, error if is_late else cannot_wait(error))

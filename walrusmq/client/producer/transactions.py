@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -29,6 +30,7 @@ from walrusmq.client.errors import (
 )
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import GRACE_S, Cluster
 from walrusmq.client.producer.accumulator import Accumulator
 from walrusmq.client.producer.transaction_requests import ENDED, NOT_OPEN, OLD_EPOCH, TransactionRequests
@@ -400,7 +402,9 @@ class Transactions:
         if self.current is None:
             return None
         ending = self._start_ending(self.current)
-        await asyncio.wait([ending], timeout=timeout_s)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) if timeout_s is None else client_clock().timeout(timeout_s):
+                await asyncio.wait([ending])
         if not ending.done():
             return self._too_late()
         return Closed("the producer is closed, or its tasks were cancelled") if ending.cancelled() else ending.result()
@@ -413,7 +417,7 @@ class Transactions:
     async def _end(self, transaction: Transaction) -> BaseException | None:
         timeout_s = self._accumulator.timeout_s
         try:
-            async with asyncio.timeout(timeout_s + GRACE_S):
+            async with client_clock().timeout(timeout_s + GRACE_S):
                 if transaction.outcome is None and transaction.is_withdrawn and await self.requests.end(timeout_s):
                     self.fail(TransactionAborted("the transaction was aborted before its commit took effect"))
                     transaction.outcome = Outcome.ABORTED

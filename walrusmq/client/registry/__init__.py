@@ -8,4 +8,6 @@ if TYPE_CHECKING:
     from walrusmq.client.registry.registry import RegistryError as RegistryError
     from walrusmq.client.registry.registry import SchemaRegistry as SchemaRegistry
 
+__all__ = ["RegistryError", "SchemaRegistry"]
+
 __getattr__ = forward_classes(__name__, "registry")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import logging
 import math
 import ssl
@@ -16,7 +15,7 @@ from types import TracebackType
 from typing import Any, Generic, Literal, Self
 
 from walrusmq.client.admin.share_groups import find_positions
-from walrusmq.client.consumer.deserializers import Deserializers
+from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.errors import (
@@ -26,21 +25,28 @@ from walrusmq.client.errors import (
     FailedAcknowledgement,
     NotAcknowledged,
     Unreadable,
-    WrongHandler,
     check_positive,
+)
+from walrusmq.client.handlers import (
+    DEFAULT_STOP_TIMEOUT_MS,
+    ProcessCalls,
+    check_handler,
+    require_awaitable,
 )
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.background_jobs import watched
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.records import K, Record, V
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
 from walrusmq.client.share.member import ShareMember
-from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS, IN_HANDLER, Rules, Worker
+from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Rules, Worker
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, held
 from walrusmq.client.share.session import Acknowledgement
 from walrusmq.client.tracing import Tracer, for_client
+from walrusmq.runtime.clock import perf_counter
 
 DEFAULT_MAX_RECORDS = 100
 MAX_FAILURES = 10_000
@@ -151,9 +157,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._heartbeats: asyncio.Task[None] | None = None
         self._failures: list[FailedAcknowledgement] = []
         self._failure_count = 0
-        self._workers: set[Worker] = set()
-        self._is_stop_due = False
-        """Whether `stop_processing` came before `process`."""
+        self._calls = ProcessCalls[Worker]()
         self._closing = asyncio.Lock()
         self._is_closed = False
 
@@ -269,13 +273,22 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self, max_records: int, timeout_s: float = math.inf, idle_s: float = math.inf
     ) -> list[ShareRecord[K, V]]:
         fetcher = self._require_fetching()
+        if (clock := client_clock()).is_behind:
+            await clock.catch_up()
+
         records: list[ShareRecord[K, V]] = []
         while not records and (taken := await fetcher.next_records(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
             if self._deserializers.is_loading:
                 await self._load_schemas(fetcher, taken)
 
-            for record, hold in taken:
+            deadline = perf_counter() + MAX_BATCH_S
+            for index, (record, hold) in enumerate(taken):
+                if records and perf_counter() > deadline:
+                    fetcher.keep_for_next_read(taken[index:])
+                    break
+
                 hold.is_with_caller = True
+                hold.is_kept = False
                 try:
                     records.append(held(self._deserializers.of_one(record), hold))
                 except Unreadable as error:
@@ -376,7 +389,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         """Call ``handle`` for each record, with up to ``concurrency`` calls running at once, in no particular order.
 
         A record is accepted when ``handle`` returns, unless ``handle`` has already answered it, for example with
-        `reject`. The record's lock is renewed while ``handle`` runs, with a warning every five minutes. A failed
+        `reject`. The record's lock is renewed while ``handle`` runs, with a warning after a minute. A failed
         acknowledgement is logged, and its record may come again. A record on its last delivery runs alone, after
         waiting up to five minutes for the other handlers.
 
@@ -398,6 +411,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         ...     await consumer.process(work, concurrency=32, idle_timeout_ms=500)
         working on b'dishes'
         """
+        check_handler(handle)
         rules = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms)
         idle_s = _idle_s(idle_timeout_ms)
         fetcher = self._require_fetching()
@@ -407,20 +421,16 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             if self._deserializers.is_loading:
                 await self._deserializers.load(record, self._require_fetching)
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
-                await _awaitable(handle(held(self._deserializers.of_one(record), hold)))
+                await require_awaitable(handle(held(self._deserializers.of_one(record), hold)))
 
-        self._workers.add(worker := Worker(fetcher, handle_one, rules))
-        if self._is_stop_due:
-            self._is_stop_due = False
-            worker.stop()
-        try:
-            await worker.run(idle_s, self._closing)
-            await fetcher.flush()
-        finally:
-            self._failures = []
-            self._failure_count = 0
-            self._workers.remove(worker)
-            worker.has_ended.set()
+        worker = Worker(fetcher, handle_one, rules)
+        with self._calls.track(worker):
+            try:
+                await worker.run(idle_s, self._closing)
+                await fetcher.flush()
+            finally:
+                self._failures = []
+                self._failure_count = 0
 
     def stop_processing(self) -> None:
         """Make `process` take no more records, and return once its handlers have finished. This doesn't wait.
@@ -429,16 +439,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
         """
         self._cluster.check_caller()
-        self._is_stop_due = not self._workers
-        for worker in self._workers:
-            worker.stop()
-
-    async def _finish_processing(self) -> None:
-        """Stop `process`, and wait for it. Does nothing inside a handler, which would wait for itself."""
-        if IN_HANDLER.get() not in self._workers:
-            self.stop_processing()
-            for worker in list(self._workers):
-                await worker.has_ended.wait()
+        self._calls.stop()
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that this consumer takes records from. Other members may have them too."""
@@ -463,12 +464,6 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 def _is_callers(hold: AcquisitionLock, answer: AcknowledgeType) -> bool:
     """Whether the caller has asked for this acknowledgement. `process` renews the locks of its records by itself."""
     return hold.is_with_caller if answer is AcknowledgeType.RENEW else not hold.is_automatic
-
-
-def _awaitable(result: object) -> Awaitable[object]:
-    if not inspect.isawaitable(result):
-        raise WrongHandler("process() needs an async def: for a plain function, use walrusmq.blocking.ShareConsumer")
-    return result
 
 
 def _idle_s(idle_timeout_ms: int | None) -> float:

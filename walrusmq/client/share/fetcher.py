@@ -22,6 +22,7 @@ from walrusmq.client.consumer.outages import Outages
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Unreadable
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.background_jobs import BackgroundJobs, watched
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import SHARING, Cluster
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
@@ -104,7 +105,8 @@ class ShareFetcher:
         self._loop = asyncio.get_running_loop()
         self._links: dict[int, Link] = {}
         self._arrived: deque[tuple[Record, AcquisitionLock]] = deque()
-        self._arrived_at = 0.0
+        self._unclaimed_at = 0.0
+        """When the records that have arrived are put back."""
         self._error: ClientError | None = None
         """The error that the next caller gets, once all fetched records have been handed out."""
 
@@ -208,9 +210,18 @@ class ShareFetcher:
             wait_s = 0 if is_busy else max(min(max(MAX_WAIT_S / len(links), MIN_WAIT_S), left_s), 0)
             self._fetching = self._spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
 
+    def keep_for_next_read(self, taken: list[tuple[Record, AcquisitionLock]]) -> None:
+        """Take back records that the caller had no time to deserialize, and renew their locks while they wait."""
+        for _, hold in taken:
+            hold.is_kept = True
+
+        self._arrived.extendleft(reversed(taken))
+        self._unclaimed_at = perf_counter() + taken[0][1].lock_s
+
     def _claim(self, max_records: int) -> list[tuple[Record, AcquisitionLock]]:
         taken = [self._arrived.popleft() for _ in range(min(max_records, len(self._arrived)))]
-        return [(record, hold) for record, hold in taken if hold.lost is None]
+        now = perf_counter()
+        return [(record, hold) for record, hold in taken if hold.lost is None and now < hold.expires_at]
 
     def _check(self) -> None:
         if self.failure is not None:
@@ -369,9 +380,10 @@ class ShareFetcher:
             for at in range(acquired.first_offset, acquired.last_offset + 1)
         }
         self.idle_s = 0
-        self._arrived_at = perf_counter()
+        now = perf_counter()
+        self._unclaimed_at = now + UNCLAIMED_S
         link.had_records = True
-        holds = session.acquire(assigned, where, counts, limit, link.fetched_at, self._arrived_at)
+        holds = session.acquire(assigned, where, counts, limit, link.fetched_at, now)
 
         rest = AcknowledgeType.GAP
         try:
@@ -433,7 +445,7 @@ class ShareFetcher:
                 self._spawn(self._send(link))
 
         if link.linger is None and link.session.has_unsent:
-            link.linger = self._loop.call_later(LINGER_S, send)
+            link.linger = self._loop.call_later(0 if client_clock().is_behind else LINGER_S, send)
 
     async def _send(self, link: Link) -> None:
         """Wait for the request in flight, and send what is left. The session reports what fails."""
@@ -460,7 +472,7 @@ class ShareFetcher:
                 raise
 
             now = perf_counter()
-            while self._arrived and now - self._arrived_at >= UNCLAIMED_S:
+            while self._arrived and now >= self._unclaimed_at:
                 _, hold = self._arrived.popleft()
                 if hold.lost is None:
                     self.answer(hold, AcknowledgeType.PUT_BACK)

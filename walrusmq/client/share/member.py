@@ -16,6 +16,7 @@ from walrusmq.client.consumer.group.consumer_protocol import FENCED, JOIN, LEAVE
 from walrusmq.client.consumer.outages import Outages
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
@@ -148,7 +149,7 @@ class ShareMember:
             return
         self._epoch = JOIN
         try:
-            async with asyncio.timeout(LEAVE_TIMEOUT_S):
+            async with client_clock().timeout(LEAVE_TIMEOUT_S):
                 response = await self._send(LEAVE)
             if response.error_code not in {*FENCED, ErrorCode.GROUP_ID_NOT_FOUND}:
                 check(response.error_code, "leaving", response.error_message)

@@ -15,13 +15,21 @@ import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar
 from functools import partial
 from typing import NamedTuple
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
-from walrusmq.client.consumer.processing import LAST_RETRY_S, described
-from walrusmq.client.errors import SchemaUnavailable, WrongHandler, check_positive
+from walrusmq.client.errors import check_positive
+from walrusmq.client.handlers import (
+    CANCEL_S,
+    IN_HANDLER,
+    LAST_RETRY_S,
+    described,
+    is_own_cancellation,
+    is_records_fault,
+    wait_at_most,
+)
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
@@ -30,7 +38,6 @@ from walrusmq.runtime.clock import perf_counter
 
 DEFAULT_RETRY_DELAY_MS = 100
 DEFAULT_OUTAGE_MS = 60_000
-DEFAULT_STOP_TIMEOUT_MS = 300_000
 OUTAGE_GROWTH = 6
 """Retry delays grow towards ``outage_ms`` by this factor, so that a short outage costs only a short wait."""
 MAX_DOUBLINGS = 20
@@ -40,10 +47,6 @@ PROBE_S = 1.0
 """While every job fails, the worker fetches only one job per interval, so that it uses up few deliveries."""
 HUNG_S = 300.0
 """How long a job on its last delivery waits for the other handlers. The worker takes no jobs meanwhile."""
-CANCEL_S = 1.0
-"""How long handlers get to react to their cancellation, once the time for stopping is over."""
-
-IN_HANDLER: ContextVar[Worker | None] = ContextVar("in a handler", default=None)
 
 log = logging.getLogger("walrusmq.client")
 
@@ -83,7 +86,7 @@ class Worker:
     def __init__(
         self, fetcher: ShareFetcher, handle: Callable[[Record, AcquisitionLock], Awaitable[object]], rules: Rules
     ) -> None:
-        self.has_ended = asyncio.Event()
+        self._clock = client_clock()
         self._fetcher = fetcher
         self._handle = handle
         self._rules = rules
@@ -164,7 +167,7 @@ class Worker:
                 await self._fetcher.flush()  # the next job may kill the worker
                 self._is_alone = False
             elif (room := self._room()) <= 0:
-                await _at_most(PROBE_S if self._probe_at else None, self._fetcher.change)
+                await wait_at_most(PROBE_S if self._probe_at else None, self._fetcher.change)
             elif not await self._fetch(room, idle_s):
                 return
 
@@ -248,19 +251,29 @@ class Worker:
 
     async def _do(self, record: Record, hold: AcquisitionLock) -> None:
         IN_HANDLER.set(self)
+        if self._clock.is_behind:
+            await self._clock.catch_up()
+        if not self._may_begin(hold):
+            return
+
         try:
             await self._handle(record, hold)
         except BaseException as error:  # a task would throw SystemExit out of the event loop
-            if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
+            if is_own_cancellation(error):
                 raise
-            is_general = isinstance(error, (WrongHandler, SchemaUnavailable))
-            if isinstance(error, (Exception, asyncio.CancelledError)) and not is_general:
+            if is_records_fault(error):
                 self._fail(hold, error)
             else:  # stop the worker, or it would use up the deliveries of every job
                 self._fatal = self._fatal or error
         else:
             self._probe_at = None
             self._fetcher.answer(hold, AcknowledgeType.ACCEPT)
+
+    def _may_begin(self, hold: AcquisitionLock) -> bool:
+        """Whether a job is still wanted. Other handlers may have run since it was fetched."""
+        if hold.lost is not None or hold.answer is not None or perf_counter() >= hold.expires_at:
+            return False
+        return self._fatal is None and not (self._is_stopping and hold.limit.can_put_back)
 
     def _fail(self, hold: AcquisitionLock, error: BaseException) -> None:
         if self._has_cancelled:  # our cancellation may have caused the failure, so the job is put back
@@ -320,7 +333,7 @@ class Worker:
                 warn_at = math.inf
                 log.warning("%s, and waits for the handler of %s", why, self._names())
             left_s = min(warn_at, end_at) - now
-            await _at_most(None if left_s == math.inf else left_s, change)
+            await wait_at_most(None if left_s == math.inf else left_s, change)
 
     async def _wind_down(self) -> None:
         self._end_waits()
@@ -345,13 +358,3 @@ class Worker:
     def _names(self) -> str:
         first, *others = (hold for task, hold in self._running.items() if task not in self._hung)
         return f"{first} (and {len(others)} more)" if others else str(first)
-
-
-async def _at_most(timeout_s: float | None, wait: Callable[[], Awaitable[object]]) -> None:
-    limit = asyncio.timeout(timeout_s)
-    try:
-        async with limit:
-            await wait()
-    except TimeoutError:
-        if not limit.expired():
-            raise

@@ -89,8 +89,8 @@ class AcquisitionLock:
     """A renewal that has failed isn't tried again before this."""
     is_doubtful: bool = False
     """Whether its last renewal has failed."""
-    noted_at: float = 0.0
-    """When the lock was acquired, or when the log last warned that its handler is still running."""
+    warn_at: float = 0.0
+    """When the log next warns that the record is unfinished. Its lock can stall the partition."""
     lost: ClientError | None = None
     """Why the lock has ended without an answer."""
 

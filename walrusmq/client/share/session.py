@@ -14,6 +14,10 @@ from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.errors import BrokerError, ClientError, counted
+from walrusmq.client.handlers import (
+    FIRST_WARNING_S,
+    NEXT_WARNING_S,
+)
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.connection import Connection
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limit
@@ -32,8 +36,6 @@ MAX_FETCH_BYTES = 8 << 20
 RENEW_AT = 1 / 3
 """The fraction of a lock's duration after which it is renewed. That leaves time for a slow request."""
 RETRY_RENEWAL_AT = 1 / 10
-LONG_HOLD_S = 300.0
-"""How often to warn of a handler that still runs. Its lock keeps being renewed, which can stall the partition."""
 EXPIRED = "its lock has expired: renew it, or raise the group's share.record.lock.duration.ms"
 
 log = logging.getLogger("walrusmq.client")
@@ -108,9 +110,11 @@ class ShareSession:
             elif hold.is_kept and now >= max(hold.locked_at + hold.lock_s * RENEW_AT, hold.next_renewal_at):
                 hold.next_renewal_at = now + hold.lock_s * RETRY_RENEWAL_AT
                 self.acknowledge(hold, AcknowledgeType.RENEW)
-                if now >= hold.noted_at + LONG_HOLD_S:
-                    hold.noted_at = now
-                    log.warning("share group %s is still waiting for the handler of %s", self._group, hold)
+
+            if hold.warn_at <= now < hold.expires_at:
+                hold.warn_at = now + NEXT_WARNING_S
+                log.warning("share group %s is still waiting for the handler of %s", self._group, hold)
+
         self._lose(expired, _lock_expired())
 
     def end(self, why: ClientError) -> None:
@@ -310,7 +314,16 @@ class ShareSession:
         )
         holds = {
             offset: AcquisitionLock(
-                self, assigned, where, offset, count, limit, self.lock_s, sent_at, now + self.lock_s, noted_at=now
+                self,
+                assigned,
+                where,
+                offset,
+                count,
+                limit,
+                self.lock_s,
+                sent_at,
+                now + self.lock_s,
+                warn_at=now + FIRST_WARNING_S,
             )
             for offset, count in counts.items()
         }

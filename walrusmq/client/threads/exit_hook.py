@@ -33,12 +33,20 @@ class Exit:
 
     def add(self, producer: Open) -> None:
         """Remember a client until it is removed from `producers`."""
+        if not self._open():
+            self._hook_into_child()
+        self.producers.add(producer)
+
+    def _hook_into_child(self) -> None:
+        """The children of multiprocessing and of Celery end with ``os._exit``, which skips atexit hooks."""
         multiprocessing = sys.modules.get("multiprocessing")
-        if multiprocessing is not None and multiprocessing.parent_process() is not None and not self._open():
-            from multiprocessing.util import Finalize  # multiprocessing's children skip atexit hooks
+        if multiprocessing is not None and multiprocessing.parent_process() is not None:
+            from multiprocessing.util import Finalize
 
             Finalize(None, self.flush, exitpriority=0)
-        self.producers.add(producer)
+
+        if (signals := sys.modules.get("celery.signals")) is not None:
+            signals.worker_process_shutdown.connect(lambda **_: self.flush(), weak=False, dispatch_uid=__name__)
 
     def flush(self) -> None:
         """Wait until each client has sent its pending records or acknowledgements, and log any failure."""

@@ -10,9 +10,12 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, TypeVar
 
+from walrusmq.client.consumer.consumer import Consumer
 from walrusmq.client.errors import Closed, WrongHandler
+from walrusmq.client.handlers import (
+    check_handler,
+)
 from walrusmq.client.share.consumer import ShareConsumer
-from walrusmq.client.share.records import ShareRecord
 from walrusmq.runtime.tasks import shielded
 
 R = TypeVar("R")
@@ -27,6 +30,8 @@ def call_in_thread(call: Callable[[R], object], argument: R) -> None:
     if inspect.iscoroutine(result):  # none of its work is done, so its record must not count as handled
         result.close()
         raise WrongHandler("a blocking client can't await: give it a plain function, or use the async client")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise WrongHandler("a function with yield does nothing when it is called: give the client a plain function")
 
 
 def iterate(iterator: AsyncIterator[R], read: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]) -> Iterator[R]:
@@ -42,16 +47,17 @@ def iterate(iterator: AsyncIterator[R], read: Callable[[Callable[[], Coroutine[A
 
 
 def process_in_threads(
-    consumer: ShareConsumer[Any, Any],
+    consumer: Consumer[Any, Any] | ShareConsumer[Any, Any],
     run: Callable[[Coroutine[Any, Any, None]], None],
-    handle: Callable[[ShareRecord[Any, Any]], object],
+    handle: Callable[[Any], object],
     **rules: Any,
 ) -> None:
-    """Run a share consumer's ``process`` with handlers in threads. After Ctrl-C, running handlers may finish."""
+    """Run a consumer's ``process`` with handlers in threads. After Ctrl-C, running handlers may finish."""
+    check_handler(handle)
     is_running = threading.Lock()
     calls: set[Future[None]] = set()
 
-    async def in_thread(record: ShareRecord[Any, Any]) -> None:
+    async def in_thread(record: Any) -> None:
         context = contextvars.copy_context()
         calls.add(future := threads.submit(lambda: context.run(call_in_thread, handle, record)))
         future.add_done_callback(calls.discard)
@@ -59,7 +65,8 @@ def process_in_threads(
         try:
             await shielded(call)
         except asyncio.CancelledError:
-            if consumer._is_closed:
+            # A `Consumer` cancels this only once it has stopped waiting for the thread.
+            if isinstance(consumer, Consumer) or consumer._is_closed:
                 raise
             await call
 
@@ -74,7 +81,12 @@ def process_in_threads(
         wait(calls.copy(), rules["stop_timeout_ms"] / 1000)
         raise
     except BaseException:
-        with is_running:  # the last answers must come before the program closes the consumer
+        try:
+            is_running.acquire()  # the last results must count before the program closes the consumer
+        except KeyboardInterrupt:
+            consumer._calls.is_abandoned = True
             raise
+        is_running.release()
+        raise
     finally:
         threads.shutdown(wait=not calls)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Mapping
 from itertools import cycle
 from typing import NamedTuple
@@ -56,33 +57,86 @@ def round_robin(members: Members, counts: Counts) -> Assignment:
 
 def sticky(members: Members, counts: Counts) -> Assignment:
     """Assign partitions evenly, and let each member keep its own where possible."""
+    owners = _owners(members)
+    loads = dict.fromkeys(_in_order(members), 0)
+
+    pools: dict[tuple[str, ...], Pool] = {}
+    pool_of: dict[str, Pool] = {}
+    for topic in sorted(counts):
+        if readers := tuple(member for member in loads if topic in members[member].topics):
+            pool_of[topic] = pools[readers] = pools.get(readers) or Pool(readers, loads)
+
+    for where in _partitions(members, counts):
+        pool_of[where.topic].add(where, owners.get(where))
+    for readers in sorted(pools, key=len):
+        pools[readers].assign_unowned()
+
+    while sum(pool.even_out() for pool in pools.values()):  # each move makes the loads more even, so this ends
+        pass
+
     assignment: Assignment = {member: [] for member in members}
-    left = dict.fromkeys(_partitions(members, counts))
-    for where, member in _owners(members).items():
-        if where in left and where.topic in members[member].topics:
-            assignment[member].append(where)
-            del left[where]
-    readers = {
-        topic: [member_id for member_id in _in_order(members) if topic in members[member_id].topics] for topic in counts
-    }
-
-    def least_loaded(topic: str) -> str:
-        return min(readers[topic], key=lambda member: len(assignment[member]))
-
-    for where in left:
-        assignment[least_loaded(where.topic)].append(where)
-    moved = True
-    while moved:  # each move makes the loads more even, so this terminates
-        moved = False
-        for giver in sorted(members, key=lambda member: -len(assignment[member])):
-            for topic in sorted({where.topic for where in assignment[giver]}):
-                taker = least_loaded(topic)
-                if len(assignment[giver]) - len(assignment[taker]) > 1:
-                    where = next(where for where in reversed(assignment[giver]) if where.topic == topic)
-                    assignment[giver].remove(where)
-                    assignment[taker].append(where)
-                    moved = True
+    for pool in pools.values():
+        for member, partitions in pool.assigned.items():
+            assignment[member] += partitions
     return assignment
+
+
+class Pool:
+    """The partitions of all topics that have the same readers. ``loads`` counts a member's partitions in all pools."""
+
+    def __init__(self, readers: tuple[str, ...], loads: dict[str, int]) -> None:
+        self.assigned: Assignment = {}
+        self._ranks = {member: rank for rank, member in enumerate(readers)}
+        self._loads = loads
+        self._unowned: list[TopicPartition] = []
+
+    def add(self, where: TopicPartition, owner: str | None) -> None:
+        """Leave a partition with its owner, if that still reads the topic."""
+        if owner is not None and owner in self._ranks:
+            self._give(where, owner)
+        else:
+            self._unowned.append(where)
+
+    def assign_unowned(self) -> None:
+        """Give each of the other partitions to the least loaded reader."""
+        # The last partitions of a list move first. In this order, they come from all topics.
+        for partitions in self.assigned.values():
+            partitions.sort(key=lambda where: where.partition)
+
+        takers = self._rank_takers()
+        for where in self._unowned:
+            self._give_to_first(where, takers)
+
+    def even_out(self) -> int:
+        """Move partitions from the most to the least loaded readers. Returns the number of moves."""
+        loads = self._loads
+        takers = self._rank_takers()
+        givers = sorted((-loads[member], member) for member, partitions in self.assigned.items() if partitions)
+
+        moves = 0
+        while givers and loads[givers[0][-1]] - loads[takers[0][-1]] > 1:
+            _, giver = heapq.heappop(givers)
+            loads[giver] -= 1
+            self._give_to_first(self.assigned[giver].pop(), takers)
+            moves += 1
+
+            if self.assigned[giver]:
+                heapq.heappush(givers, (-loads[giver], giver))
+        return moves
+
+    def _rank_takers(self) -> list[tuple[int, int, str]]:
+        takers = [(self._loads[member], rank, member) for member, rank in self._ranks.items()]
+        heapq.heapify(takers)
+        return takers
+
+    def _give_to_first(self, where: TopicPartition, takers: list[tuple[int, int, str]]) -> None:
+        _, rank, taker = takers[0]
+        self._give(where, taker)
+        heapq.heapreplace(takers, (self._loads[taker], rank, taker))
+
+    def _give(self, where: TopicPartition, member: str) -> None:
+        self.assigned.setdefault(member, []).append(where)
+        self._loads[member] += 1
 
 
 def cooperative_sticky(members: Members, counts: Counts) -> Assignment:

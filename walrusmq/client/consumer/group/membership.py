@@ -14,12 +14,13 @@ from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.committer import Committer, may_pass
 from walrusmq.client.consumer.group.callbacks import Listener, Listeners, Partitions
-from walrusmq.client.consumer.group.classic_protocol import Membership
+from walrusmq.client.consumer.group.classic_protocol import NO_GENERATION, Membership
 from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reconciliation
 from walrusmq.client.consumer.positions import GROUP
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
 from walrusmq.client.network.background_jobs import watched
+from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, Cluster
 from walrusmq.client.network.frozen_clock import ADVICE, cannot_wait, is_frozen
 from walrusmq.client.offsets.committed import fetch_some_committed
@@ -27,6 +28,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.clock import perf_counter
 
 JOINING = "join"
 """JoinGroup and SyncGroup wait for the other members, so they use a separate connection with this name."""
@@ -52,13 +54,15 @@ class GroupSettings(NamedTuple):
     rebalance_timeout_ms: int
     heartbeat_interval_ms: int
     auto_commit_interval_ms: int | None
+    max_poll_interval_ms: int | None
 
 
 class Group:
     """Keeps a consumer in its group.
 
     Two tasks run concurrently. One joins, and rejoins when necessary. The other sends heartbeats, even while the first
-    waits for a slow handler or listener. So the consumer stays in the group whatever the user's code awaits.
+    waits for a slow handler or listener. So the consumer stays in the group whatever the user's code awaits, unless
+    ``stalls`` finds it stuck. It then *steps out* of the group until the program reads again.
     """
 
     def __init__(
@@ -89,9 +93,14 @@ class Group:
         self._rebalance_timeout_s = settings.rebalance_timeout_ms / 1000
         self._heartbeat_interval_s = settings.heartbeat_interval_ms / 1000
 
+        self._until_stuck: asyncio.Timeout | None = None
+        """Interrupts the joining task, which may be waiting for the very record that is stuck."""
+        self._stuck_at = 0.0
+        reader.stalls.report_to(self._handle_stuck, settings.max_poll_interval_ms)
+
         self._must_join = asyncio.Event()
         reader.topics.report_changes_to(self._topics_changed)
-        self._joining = watched(self._stay_joined(), "consumer", reader.fetcher.end)
+        self._joining = watched(self._take_part(), "consumer", reader.fetcher.end)
         self._heartbeats = watched(self._keep_alive(), "consumer", reader.fetcher.end)
         self._doubts = watched(self.committer.resolve_doubts(), "consumer", reader.fetcher.end)
 
@@ -103,22 +112,16 @@ class Group:
     async def leave(self) -> None:
         """Commit what has been handled, call ``on_revoked``, and leave. Raises only what that listener raises."""
         member = self.member
-        loop = asyncio.get_running_loop()
+        clock = client_clock()
         left_s = min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)
         self._joining.cancel()
         self._doubts.cancel()
 
         try:
             await asyncio.wait([self._joining, self._doubts])
-            member.is_joining = False
-            began = loop.time()
-            self._reader.stop()
-
-            async with self._best_effort("commit for", left_s):
-                await self.committer.wait_for_pending()
-                if not member.has_lost:
-                    await self.committer.commit_before_release()
-            left_s -= loop.time() - began
+            began = clock.monotonic()
+            await self._stop_and_commit(left_s)
+            left_s -= clock.monotonic() - began
 
             if member.has_lost:
                 await self._lose()
@@ -127,15 +130,27 @@ class Group:
         finally:
             self._heartbeats.cancel()
             await asyncio.wait([self._heartbeats])
-            if (request := (self._reconciliation or member).leave_request()) is not None:
-                async with self._best_effort("leave", max(left_s, RETRY_S)):
-                    coordinator = await self._cluster.coordinator(member.group)
-                    await self._cluster.ask_node(coordinator, request)
+            await self._send_leave(max(left_s, RETRY_S))
+
+    async def _stop_and_commit(self, timeout_s: float) -> None:
+        self.member.is_joining = False
+        self._reader.stop()
+
+        async with self._best_effort("commit for", timeout_s):
+            await self.committer.wait_for_pending()
+            if not self.member.has_lost:
+                await self.committer.commit_before_release()
+
+    async def _send_leave(self, timeout_s: float) -> None:
+        if (request := (self._reconciliation or self.member).leave_request()) is not None:
+            async with self._best_effort("leave", timeout_s):
+                coordinator = await self._cluster.coordinator(self.member.group)
+                await self._cluster.ask_node(coordinator, request)
 
     @contextlib.asynccontextmanager
     async def _best_effort(self, what: str, timeout_s: float) -> AsyncIterator[None]:
         try:
-            async with asyncio.timeout(timeout_s):
+            async with client_clock().timeout(timeout_s):
                 yield
         except ClientError as error:
             log.warning("couldn't %s group %s: %s", what, self.member.group, error)
@@ -163,6 +178,50 @@ class Group:
         self._outages.record(job, error)
         if is_frozen(asyncio.get_running_loop()):
             raise cannot_wait(error)
+
+    async def _take_part(self) -> None:
+        while True:
+            try:
+                async with asyncio.timeout(None) as until_stuck:
+                    self._until_stuck = until_stuck
+                    await self._stay_joined()
+            except TimeoutError:
+                if not until_stuck.expired():
+                    raise
+            finally:
+                self._until_stuck = None
+
+            await self._step_out()
+
+    def _handle_stuck(self, why: str) -> None:
+        if self._until_stuck is None or self._listeners.task is not None:  # a listener has its own time limit
+            return
+
+        log.error("the consumer leaves group %s until the program reads again: %s", self.member.group, why)
+        self._stuck_at = perf_counter()
+        self._until_stuck.reschedule(self._reader.loop.time())
+        self._until_stuck = None
+
+    async def _step_out(self) -> None:
+        """Commit what is handled, leave the partitions to the other members, and wait for the program."""
+        member = self.member
+        reader = self._reader
+        reader.is_rebalancing = True
+        self._outages.end(JOINING)
+        await self._stop_and_commit(LEAVE_TIMEOUT_S)
+
+        async with self._heartbeat_lock:
+            member.generation = NO_GENERATION
+            member.has_lost = True
+            await self._send_leave(LEAVE_TIMEOUT_S)
+
+        if self._reconciliation is not None:
+            self._reconciliation.target = frozenset()
+        await self._lose()
+
+        while not reader.stalls.has_resumed(self._stuck_at):
+            reader.progress.advanced.clear()
+            await reader.progress.advanced.wait()
 
     async def _stay_joined(self) -> None:
         while True:
@@ -458,9 +517,10 @@ class Group:
         if is_frozen(asyncio.get_running_loop()):
             log.warning("group %s gets no heartbeats while the clock is frozen: %s", self.member.group, ADVICE)
 
+        sent_at = perf_counter()
         while True:
-            await self._wait_for_next_heartbeat()
-            self._reader.progress.warn_of_long_claims()
+            await self._wait_for_next_heartbeat(sent_at)
+            sent_at = perf_counter()
 
             try:
                 await self._heartbeat()
@@ -469,14 +529,14 @@ class Group:
             except ClientError as error:
                 self._record_or_raise(HEARTBEATS, error)
 
-    async def _wait_for_next_heartbeat(self) -> None:
-        """Sleep for the heartbeat interval. In the new protocol, the coordinator may shorten that interval."""
+    async def _wait_for_next_heartbeat(self, sent_at: float) -> None:
+        """Sleep for the rest of the heartbeat interval. In the new protocol, the coordinator may shorten that."""
         pause_s = self._heartbeat_interval_s
         if self._reconciliation is not None:
             pause_s = min(pause_s, self._reconciliation.interval_ms / 1000)
         self._interval_changed.clear()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(pause_s):
+            async with asyncio.timeout(sent_at + pause_s - perf_counter()):
                 await self._interval_changed.wait()
 
     async def _heartbeat(self) -> None:

@@ -1,0 +1,160 @@
+"""The records of one partition that ``process`` has read and not finished. No I/O and no clock.
+
+A *job* is such a record. A *lane* holds the jobs that must be handled one after the other, such as those with one key.
+The first job of a lane is ready, running, or waiting for its retry. The others wait behind it.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+
+from walrusmq.client.consumer.positions import NO_OFFSET, Position
+from walrusmq.client.records import Record
+from walrusmq.runtime.backoff import Backoff
+
+JOB_OVERHEAD_BYTES = 400
+"""Roughly what Python needs for a job and its record, beside the key and the value."""
+LANE_OF: dict[str, Callable[[Record], Hashable]] = {
+    "key": lambda record: record.key,
+    "partition": lambda record: None,
+    "none": lambda record: record.offset,
+}
+"""How each ``order`` names a record's lane."""
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """A record, and the attempts at handling it."""
+
+    record: Record
+    lane: Hashable
+    position: Position
+    epoch: int
+    """The position's epoch when the record was read."""
+    failures: int = 0
+    backoff: Backoff | None = None
+    first_attempt_at: float = 0.0
+    attempt_at: float = 0.0
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the partition has been moved or removed since the record was read."""
+        return self.epoch != self.position.epoch
+
+    @property
+    def size_bytes(self) -> int:
+        """Roughly the memory that the job takes."""
+        return JOB_OVERHEAD_BYTES + len(self.record.key or b"") + len(self.record.value or b"")
+
+    def __str__(self) -> str:
+        return f"{self.position} at offset {self.record.offset}"
+
+
+class Window:
+    """One partition's jobs. The ready job with the lowest offset goes first, which keeps the commits close behind."""
+
+    def __init__(self, position: Position, count_bytes: Callable[[int], None]) -> None:
+        """``count_bytes`` is called with each change of `waiting_bytes`."""
+        self.running: set[Job] = set()
+        self.waiting_bytes = 0
+        self._count_bytes = count_bytes
+        self._reset(position)
+
+    def _reset(self, position: Position) -> None:
+        self.position = position
+        self._epoch = position.epoch
+        self.failed: set[Job] = set()
+        """The jobs that wait for another attempt."""
+        self.waiting = 0
+        """How many jobs wait behind another."""
+        self._add_bytes(-self.waiting_bytes)
+
+        # A stale job keeps its lane while it runs, so that two handlers never work on one key.
+        self._lanes: dict[Hashable, deque[Job] | None] = {job.lane: None for job in self.running}
+        """The jobs behind the first of each lane."""
+        self._ready: list[tuple[int, Job]] = []
+        self._highest_begun = NO_OFFSET
+
+    def follow(self, position: Position) -> None:
+        """Drop all jobs that aren't running if the partition has been moved, removed or assigned again."""
+        if position.epoch != self._epoch or position is not self.position:
+            self._reset(position)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no job at all."""
+        return not self._lanes
+
+    @property
+    def has_ready(self) -> bool:
+        """Whether `begin` has a job."""
+        return bool(self._ready)
+
+    @property
+    def has_gap(self) -> bool:
+        """Whether the next job keeps later work from being committed. Beyond a failed job, nothing can be."""
+        if not self._ready:
+            return False
+
+        offset, _ = self._ready[0]
+        return offset < self._highest_begun and all(offset < job.record.offset for job in self.failed)
+
+    def add(self, job: Job) -> None:
+        """Put a job at the end of its lane."""
+        if job.lane not in self._lanes:
+            self._lanes[job.lane] = None
+            self.make_ready(job)
+            return
+
+        lane = self._lanes[job.lane]
+        if lane is None:
+            lane = self._lanes[job.lane] = deque()
+        lane.append(job)
+
+        self.waiting += 1
+        self._add_bytes(job.size_bytes)
+
+    def make_ready(self, job: Job) -> None:
+        """Offer the first job of a lane to `begin`."""
+        heapq.heappush(self._ready, (job.record.offset, job))
+
+    def begin(self) -> Job:
+        """Begin an attempt at the next job."""
+        offset, job = heapq.heappop(self._ready)
+        self._highest_begun = max(self._highest_begun, offset)
+        self.failed.discard(job)
+        self.running.add(job)
+        job.position.attempts += 1
+        return job
+
+    def end(self, job: Job, *, is_handled: bool) -> None:
+        """End an attempt. A job that isn't handled keeps its lane, unless it is stale."""
+        self.follow(self.position)
+        self.running.remove(job)
+        job.position.attempts -= 1
+
+        if job.is_stale:
+            self._advance(job.lane)
+        elif is_handled:
+            job.position.finish(job.record.offset)
+            self._advance(job.lane)
+        else:
+            self.failed.add(job)
+
+    def _advance(self, name: Hashable) -> None:
+        lane = self._lanes[name]
+        if not lane:
+            del self._lanes[name]
+            return
+
+        job = lane.popleft()
+        self.waiting -= 1
+        self._add_bytes(-job.size_bytes)
+        self.make_ready(job)
+
+    def _add_bytes(self, size_bytes: int) -> None:
+        self.waiting_bytes += size_bytes
+        self._count_bytes(size_bytes)

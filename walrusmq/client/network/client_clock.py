@@ -1,0 +1,137 @@
+"""Lets the clients share an event loop with a program that blocks it.
+
+A timer, the *pulse*, shows whether the loop runs. While the pulse is overdue, the clients' clock stands still, so a
+timeout counts only time in which its client could run. The clients are then *behind*, and they *catch up* on their
+heartbeats, commits and sends before they return to the program. One turn of the loop wouldn't be enough for that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from math import inf
+from typing import Any, Protocol
+from weakref import WeakSet, WeakValueDictionary
+
+from walrusmq.runtime.awake_clock import PULSE_S, AwakeClock
+
+TURN_S = 0.01
+"""How long a consumer hands out records before the event loop and the other partitions get their turn."""
+LATE_S = 0.02
+"""A pulse that is later than this proves that the loop was blocked. Windows' timers can be 16 ms late."""
+QUICK_PULSE_S = 0.02
+QUICK_PULSES = 50
+"""A program that has blocked will do so again. So this many pulses come quickly, to notice shorter blocks too."""
+CATCH_UP_SHARE = 0.1
+MIN_CATCH_UP_S = 0.002
+MAX_CATCH_UP_S = 1.0
+"""Catching up takes at most this share of the blocked time, so a distant or dead broker hardly slows the program."""
+QUIET_TURNS = 8
+"""The clients have caught up after this many turns without a request. No timer or response needs more to cause one."""
+
+
+class Client(Protocol):
+    """A `Cluster`, as its clock sees it."""
+
+    def pending_work(self) -> list[asyncio.Future[Any]]: ...
+
+
+class ClientClock(AwakeClock):
+    """The clock of all clients on one event loop. While none of them is open, it advances with real time."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop.time)
+        self._loop = loop
+        self._clients: WeakSet[Client] = WeakSet()
+        self._overdue_at = inf
+        """When the next pulse is overdue, by the loop's clock."""
+        self._quick_pulses = 0
+        self._behind_until = -inf
+        self._catching_up = asyncio.Lock()
+        """Lets callers return to the program one at a time, since each may block again."""
+
+    def add(self, client: Client) -> None:
+        """Watch the loop for a client that is starting."""
+        self._clients.add(client)
+        if self._pulse is None:
+            self._beat()
+
+    def remove(self, client: Client) -> None:
+        """Forget a closed client. The pulse ends with the last."""
+        self._clients.discard(client)
+        if not self._clients:
+            self._beat()
+
+    def _beat(self) -> None:
+        self.monotonic()
+        if self._pulse is not None:
+            self._pulse.cancel()
+
+        if not self._clients:
+            self._pulse = None
+            self._overdue_at = inf
+            return
+
+        delay_s = QUICK_PULSE_S if self._quick_pulses else PULSE_S
+        self._quick_pulses = max(self._quick_pulses - 1, 0)
+        self._overdue_at = self._read_s + delay_s + LATE_S
+        self._pulse = self._loop.call_later(delay_s, self._beat)
+
+    def monotonic(self) -> float:
+        """The time in seconds. Compare it only with other readings of this clock."""
+        before_s = self._read_s
+        self._read_s = real_s = self._loop.time()
+        if real_s > self._overdue_at:
+            self._leave_out(real_s - self._overdue_at)
+        elif real_s < before_s:  # a user's test has replaced the loop's clock, so the pulse might never come
+            self._paused_s -= before_s - real_s
+            self._beat()
+        return real_s - self._paused_s
+
+    def _leave_out(self, blocked_s: float) -> None:
+        self._paused_s += blocked_s
+        self._overdue_at = self._read_s
+        self._quick_pulses = QUICK_PULSES
+
+        now = self._read_s - self._paused_s
+        owed_s = max(self._behind_until - now, MIN_CATCH_UP_S) + blocked_s * CATCH_UP_SHARE
+        self._behind_until = now + min(owed_s, MAX_CATCH_UP_S)
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the loop has been blocked, and the clients haven't caught up since."""
+        return self.monotonic() < self._behind_until
+
+    async def catch_up(self) -> None:
+        """Let the loop run: for one turn, or after a block until the clients have done their due work."""
+        await asyncio.sleep(0)
+        if self.is_behind:
+            async with self._catching_up:
+                await self._wait_for_due_work()
+
+    async def _wait_for_due_work(self) -> None:
+        now = self.monotonic()
+        deadline = self._loop.time() + self._behind_until - now  # in real time, since another task may keep blocking
+
+        quiet_turns = 0
+        while quiet_turns < QUIET_TURNS and (left_s := deadline - self._loop.time()) > 0:
+            if pending := [work for client in self._clients for work in client.pending_work()]:
+                quiet_turns = 0
+                await asyncio.wait(pending, timeout=left_s)
+            else:
+                quiet_turns += 1
+                await asyncio.sleep(0)
+
+        self._behind_until = -inf
+
+
+_clocks: WeakValueDictionary[int, ClientClock] = WeakValueDictionary()
+"""By the id of the event loop. A clock keeps its loop alive, so the id can't be reused."""
+
+
+def client_clock() -> ClientClock:
+    """The clock of the running event loop."""
+    loop = asyncio.get_running_loop()
+    clock = _clocks.get(id(loop))
+    if clock is None:
+        clock = _clocks[id(loop)] = ClientClock(loop)
+    return clock
