@@ -1,82 +1,81 @@
-"""How many handlers ``Consumer.process`` keeps busy on a backlog, and in how much memory.
-
-Each backlog has as many lanes as there are workers: keys in one partition, or partitions without keys.
-Each handler waits for 50 ms. The consumer runs in a process of its own.
-"""
+"""A process's CPU time, including threads and children, and its resident memory. Uses /proc, so Linux only."""
 
 from __future__ import annotations
 
-import argparse
-import asyncio
-import random
-import sys
+import contextlib
+import os
 import time
-from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import get_context
+from dataclasses import dataclass
+from pathlib import Path
 
-import psutil
-
-from benchmarks.target import own_broker
-from walrusmq import Consumer, Producer, Record
-
-HANDLER_S = 0.05
-WARM_UP_S = 2.0
-VALUE_BYTES = 1000
+TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+BYTES_PER_MB = 1e6
 
 
-async def fill(bootstrap: str, topic: str, lanes: str, workers: int, records: int) -> None:
-    async with Producer(bootstrap) as producer:
-        for number in range(records):
-            value = random.randbytes(VALUE_BYTES)
-            if lanes == "keys":
-                await producer.enqueue(topic, value, key=b"%d" % random.randrange(workers))
-            else:
-                await producer.enqueue(topic, value, partition=number % workers)
+def own_cpu_s(pid: int) -> float:
+    """User and system seconds of a process so far."""
+    return time.clock_gettime(~pid << 3 | 2)  # the id from clock_getcpuclockid(3); /proc counts in steps of 10 ms
 
 
-async def measure(bootstrap: str, topic: str, workers: int, seconds: float) -> tuple[float, int]:
-    """Return the mean number of running handlers, and the process's memory in bytes."""
-    busy_s = 0.0
-
-    async def handle(record: Record) -> None:
-        nonlocal busy_s
-        began = time.monotonic()
-        await asyncio.sleep(HANDLER_S)
-        busy_s += max(min(time.monotonic(), end) - max(began, end - seconds), 0)
-
-    async with Consumer(bootstrap, topic) as consumer:
-        end = time.monotonic() + WARM_UP_S + seconds
-        processing = asyncio.create_task(consumer.process(handle, concurrency=workers))
-        await asyncio.sleep(WARM_UP_S + seconds)
-        memory_bytes = psutil.Process().memory_info().rss
-
-        consumer.stop_processing()
-        await processing
-    return busy_s / seconds, memory_bytes
+def cpu_s(pid: int) -> float:
+    """User and system seconds of a process and its descendants so far."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    ended_children = sum(int(field) for field in fields[13:15]) / TICKS_PER_S
+    children = " ".join(path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/children"))
+    return own_cpu_s(pid) + ended_children + sum(cpu_s(int(child)) for child in children.split())
 
 
-def measure_here(bootstrap: str, topic: str, workers: int, seconds: float) -> tuple[float, int]:
-    return asyncio.run(measure(bootstrap, topic, workers, seconds))
+def compiler_cpu_s(pid: int) -> float:
+    """The part of a JVM's `cpu_s` that went into compiling hot code."""
+    ticks = 0
+    for path in Path(f"/proc/{pid}/task").glob("*/stat"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+            name, fields = path.read_text().rsplit(")", 1)
+            if "CompilerThre" in name:  # Linux keeps 15 characters of "C2 CompilerThread0"
+                ticks += sum(map(int, fields.split()[11:13]))
+    return ticks / TICKS_PER_S
 
 
-def main(arguments: list[str]) -> None:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.process", description=__doc__)
-    parser.add_argument("--records", type=int, default=250_000, help="the backlog, which is then doubled")
-    parser.add_argument("--seconds", type=float, default=4)
-    options = parser.parse_args(arguments)
-
-    print("| lanes | workers | backlog MB | busy handlers | memory MB |\n|---|---|---|---|---|")
-    for lanes, workers in ("keys", 8), ("keys", 256), ("partitions", 8), ("partitions", 256):
-        with own_broker({}) as broker, broker.topic(1 if lanes == "keys" else workers) as topic:
-            for fills in 1, 2:
-                asyncio.run(fill(broker.bootstrap, topic, lanes, workers, options.records))
-                with ProcessPoolExecutor(1, get_context("spawn")) as process:
-                    measuring = process.submit(measure_here, broker.bootstrap, topic, workers, options.seconds)
-                    busy, memory_bytes = measuring.result()
-
-                backlog_mb = fills * options.records * VALUE_BYTES / 1e6
-                print(f"| {lanes} | {workers} | {backlog_mb:.0f} | {busy:.1f} | {memory_bytes / 1e6:.0f} |")
+def resident_mb(pid: int) -> float:
+    """Resident memory in megabytes (1e6 bytes)."""
+    pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    return pages * os.sysconf("SC_PAGE_SIZE") / BYTES_PER_MB
 
 
-if __name__ == "__main__":
-    main(sys.argv[1:])
+def peak_mb(pid: int) -> float:
+    """Return the process's peak resident memory since the last call."""
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+    return int(status["VmHWM"].split()[0]) / 1000
+
+
+@dataclass(slots=True)
+class Usage:
+    """CPU seconds of the broker and of this process over an interval; the broker's are None if unknown."""
+
+    wall_s: float
+    client_s: float
+    broker_s: float | None
+
+
+class Meter:
+    """Measures the usage between ``start`` and ``stop``. The broker's CPU includes that of its other nodes."""
+
+    def __init__(self, broker_pid: int | None, *other_pids: int) -> None:
+        self._pids = [broker_pid, *other_pids] if broker_pid else []
+        self._began_s = 0.0
+        self._client_s = 0.0
+        self._broker_s = 0.0
+
+    def start(self) -> None:
+        """Start or restart the measurement."""
+        self._began_s, self._client_s = time.perf_counter(), time.process_time()
+        self._broker_s = sum(map(cpu_s, self._pids))
+
+    def stop(self) -> Usage:
+        """Return the usage since ``start``."""
+        return Usage(
+            wall_s=time.perf_counter() - self._began_s,
+            client_s=time.process_time() - self._client_s,
+            broker_s=sum(map(cpu_s, self._pids)) - self._broker_s if self._pids else None,
+        )
