@@ -53,7 +53,7 @@ def test_a_cell_is_read_by_its_type(kind, cell, value):
         ("long", "1.23457E+11", {"decimal": "."}, 123457000000),
         (DATE, "01/02/2020", {"date_formats": ["%d/%m/%Y"]}, "2020-02-01"),
         (DATE, "2020", {"date_formats": ["%Y"]}, "2020-01-01"),
-        (DATE, "44013", {"date_formats": ["raw"]}, "2090-07-03"),
+        (DATE, "44013", {"date_formats": ["excel"]}, "2020-07-01"),
         (TIME, "0930", {"date_formats": ["%H%M"]}, "09:30:00"),
         (STAMP, "1593561600", {"date_formats": ["%s"]}, "2020-07-01T00:00:00Z"),
         (STAMP, "202007010000", {"date_formats": ["raw"]}, "1976-05-27T01:03:30Z"),

@@ -393,6 +393,7 @@ def test_each_cell_that_the_csv_module_writes_comes_back(seed: int) -> None:
         (b",a\n0,x\n", "", {"column_1": "0", "a": "x"}, "'column_1'"),
         (b",0,1\n0,5,6\n", "", {"column_1": "0", "0": "5", "1": "6"}, "'column_1'"),
         (b'"a" "b"\n"1" "x y" 2\n"2" "z" 3\n', "", {"column_1": "2", "a": "z", "b": "3"}, "'column_1'"),
+        (b"a b\n1 2\n", "", {"a b": "1 2"}, "--delimiter"),
         (b"a,a,a_2\n1,2,3\n", "", {"a": "1", "a_3": "2", "a_2": "3"}, "'a_3'"),
         (b"a,b,\n" + b"1,2,\n" * 40 + b"1,2,3\n", "", {"a": "1", "b": "2", "column_3": "3"}, "'column_3'"),
         (b"land,2019,2020\rPeru,1,2\r", "", {"land": "Peru", "2019": "1", "2020": "2"}, "is the header"),

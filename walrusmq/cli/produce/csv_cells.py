@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime, time, tzinfo
+from datetime import UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 
 from walrusmq.cli.produce.csv_layout import NO_VALUES
@@ -20,9 +20,11 @@ NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "infinity": "Infinity", "-inf": "
 NUMBERS = FieldKind.INTEGER | FieldKind.FLOAT | FieldKind.DECIMAL
 MOMENTS = FieldKind.DATE | FieldKind.TIME | FieldKind.TIMESTAMP | FieldKind.LOCAL_TIMESTAMP
 
-#: The date formats for a number in the field's own unit, and for seconds since 1970.
+#: The date formats for a number in the field's own unit, for seconds since 1970, and for a spreadsheet's days.
 RAW = "raw"
 SECONDS = "%s"
+EXCEL = "excel"
+EXCEL_EPOCH = datetime(1899, 12, 30)
 #: As days since 1970, these numbers could also be years. Those from the limit on could be a spreadsheet's dates.
 YEARS = range(1800, 2200)
 FIRST_SPREADSHEET_DAY = 25_569
@@ -127,7 +129,7 @@ class CellReader:
             if len(text) != len("20300131") or not _BASIC_DATE.fullmatch(text):
                 raise ValueError(
                     f"has no certain unit: add --date-format {RAW} for the field's own, {SECONDS} for seconds since "
-                    "1970, or a pattern such as %Y%m%d%H%M"
+                    f"1970, {EXCEL} for a spreadsheet's days, or a pattern such as %Y%m%d%H%M"
                 )
 
         is_iso = moment is None
@@ -149,6 +151,8 @@ class CellReader:
             with suppress(ValueError, OverflowError, OSError):  # another column may have this format
                 if pattern == SECONDS:
                     return datetime.fromtimestamp(float(text), UTC)
+                if pattern == EXCEL:
+                    return EXCEL_EPOCH + timedelta(seconds=round(float(text) * 86_400))
                 if pattern != RAW:
                     return datetime.strptime(text, pattern)
         return None

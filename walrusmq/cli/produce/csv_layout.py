@@ -52,7 +52,8 @@ def classify(cell: str) -> Kind:
 
 def is_data(cell: str) -> bool:
     """Whether a cell is a number, a date or an address, which nobody uses as a column's name."""
-    return classify(cell) is Kind.NUMBER or _ADDRESS.fullmatch(cell) is not None
+    is_numbers = {*map(classify, cell.split())} == {Kind.NUMBER}
+    return is_numbers or classify(cell) is Kind.NUMBER or _ADDRESS.fullmatch(cell) is not None
 
 
 class Sample:
@@ -83,6 +84,11 @@ class Sample:
     def count_used_columns(self, line: int) -> int:
         """The number of the last column that has text below this line."""
         return max((at for cells in self._rows_below(line) for at, cell in enumerate(cells, 1) if cell), default=0)
+
+    def may_be_split_at_spaces(self) -> bool:
+        """Whether each row is one cell with the same number of words."""
+        shapes = {(len(cells), len(cells[0].split())) for cells in self._texts.values()}
+        return len(shapes) == 1 and all(width == 1 and words > 1 for width, words in shapes)
 
     def may_have_row_names(self, line: int) -> bool:
         """Whether each row has one cell more than this line, and a first cell of its own. R writes tables so."""

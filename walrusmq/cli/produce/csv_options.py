@@ -35,13 +35,13 @@ def _lines(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tup
 
 
 def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ...]) -> tuple[str, ...]:
-    for pattern in set(patterns) - {"raw", "%s"}:
+    for pattern in set(patterns) - {"raw", "%s", "excel"}:
         try:
             if "%" not in pattern or "%Z" in pattern:  # strptime reads a zone's name, and then ignores it
                 raise ValueError(pattern)
             datetime.strptime(datetime.now(UTC).strftime(pattern), pattern)
         except (ValueError, re.error):
-            raise click.BadParameter("it must be raw, %s, or a pattern such as %d/%m/%Y, without %Z") from None
+            raise click.BadParameter("it must be raw, %s, excel, or a pattern such as %d/%m/%Y, without %Z") from None
     return patterns
 
 
@@ -78,7 +78,7 @@ _OPTIONS = (
         multiple=True,
         callback=_date_formats,
         metavar="PATTERN",
-        help="For CSV with --schema: such as %d/%m/%Y, %s (seconds) or raw (the field's unit).",
+        help="For CSV with --schema: such as %d/%m/%Y, %s (seconds), excel or raw (the field's unit).",
     ),
     click.option("--time-zone", "zone", callback=_zone, metavar="ZONE", help="For CSV with --schema: such as UTC."),
 )

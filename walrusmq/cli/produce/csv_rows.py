@@ -136,6 +136,8 @@ class CsvReader:
         self._sample = None
         self._delimiter = self._delimiter or find_delimiter(sample, self._quoting)
         self._start = Sample(sample, self._delimiter, self._quoting)
+        if self._start.may_be_split_at_spaces():
+            self._note("Each line is sent as one cell. If spaces separate the columns, add --delimiter ' '.")
 
         for number, line in sample:
             yield from self._rows(number, line)
