@@ -399,6 +399,11 @@ def test_the_data_lands_on_the_users_volume_or_stays_where_it_is(root, mounts, a
     assert in_image(variables, WALRUS_DATA_DIR=f"{root}/data/mine").data_dir == f"{root}/data/mine"
 
 
+def test_a_read_only_mount_of_scripts_is_no_volume_for_the_data(root):
+    (root / "mounts").write_text(f"1 1 0:1 /scripts {root}/kafka ro - ext4 /dev/sda rw\n")
+    assert in_image().data_dir == f"{root}/data"
+
+
 def test_a_volume_is_used_whichever_source_names_it(root):
     mount(root, "data", "logs")
     assert in_image(KAFKA_LOG_DIRS=f"/nowhere,{root}/logs").data_dir == f"{root}/logs"

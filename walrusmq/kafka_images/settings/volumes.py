@@ -35,6 +35,7 @@ class Mount(NamedTuple):
 
     storage: Storage
     is_named: bool = False
+    is_read_only: bool = False
 
 
 class Mounts:
@@ -67,9 +68,13 @@ class Mounts:
         return mount.storage is Storage.VOLUME and (mount.is_named or folder != image.DATA_FOLDER)
 
     def usual_folders(self) -> list[str]:
-        """The images' data folders that are on a mount, and ours. One at /tmp is a read-only container's scratch."""
-        mounted = [folder for folder in image.KAFKA_FOLDERS if self.storage(folder) and self.find(folder)[0] != "/tmp"]
-        return [*mounted, image.DATA_FOLDER]
+        """The images' data folders that are on a mount for data, and ours."""
+        return [*filter(self._is_mounted_for_data, image.KAFKA_FOLDERS), image.DATA_FOLDER]
+
+    def _is_mounted_for_data(self, folder: str) -> bool:
+        """A mount at /tmp is a read-only container's scratch space. A read-only mount may have a service's scripts."""
+        point, mount = self.find(folder)
+        return point not in ("/", "/tmp") and (not mount.is_read_only or os.path.isdir(folder))
 
 
 def data_folder(asked: str | None, named: list[str], warnings: list[str]) -> str:
@@ -153,12 +158,12 @@ def _usable_part(folder: str) -> str:
 
 def _parse_mount(line: str) -> tuple[str, Mount]:
     """Parse a line of mountinfo: see proc(5)."""
-    root, escaped = line.split(" ")[3:5]
+    root, escaped, options = line.split(" ")[3:6]
     point = re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), escaped)
 
     if _UNNAMED.search(root) or (root == "/" and " - tmpfs " in line):
         return point, Mount(Storage.SCRATCH)
-    return point, Mount(Storage.VOLUME, is_named=bool(_NAMED.search(root)))
+    return point, Mount(Storage.VOLUME, is_named=bool(_NAMED.search(root)), is_read_only="ro" in options.split(","))
 
 
 def _has(folder: str, name: str) -> bool:
