@@ -23,34 +23,34 @@ WINDOW = "client.consumer.window:Window"
 MISTAKES = {
     "a pause doesn't hold the window": (
         rules.ONLY_WANTED,
-        0,
+        18,
         Edit(f"{DISPATCHER}._take_turn", "position.holds or ", ""),
     ),
     "a partition keeps its turn in process": (
         rules.NONE_WAITS,
-        0,
+        47,
         Edit(f"{DISPATCHER}._take_turn", "not self._fetcher.is_full", "False"),
     ),
     "a partition keeps its turn in a loop": (
         rules.NONE_WAITS,
-        0,
+        1,
         Edit("client.consumer.reader:Reader._end_turn", "not self.fetcher.is_full", "False"),
     ),
-    "one turn follows a block": (rules.DUE_WORK, 0, Edit(f"{CLOCK}.catch_up", "self.is_behind", "False")),
-    "blocked time counts": (rules.OWN_TIME, 0, Edit(f"{CLOCK}._leave_out", "self._paused_s += blocked_s", "pass")),
+    "one turn follows a block": (rules.DUE_WORK, 17, Edit(f"{CLOCK}.catch_up", "self.is_behind", "False")),
+    "blocked time counts": (rules.OWN_TIME, 122, Edit(f"{CLOCK}._leave_out", "self._paused_s += blocked_s", "pass")),
     "a stop drains the window": (
         rules.CLEAN_STOP,
-        0,
+        153,
         Edit(f"{WINDOW}.has_gap", "offset < self._highest_begun and ", ""),
     ),
     "handlers aren't watched": (rules.NAMED, 0, Edit(f"{STALLS}._holdups", "in self.dispatchers", "in ()")),
-    "the poll limit is ignored": (rules.STEPS_OUT, 0, Edit(f"{STALLS}._why_stuck", "self._limit_s", "math.inf")),
+    "the poll limit is ignored": (rules.STEPS_OUT, 27, Edit(f"{STALLS}._why_stuck", "self._limit_s", "math.inf")),
     "the last seek wins": (
         rules.NONE_SKIPPED,
-        0,
+        108,
         Edit("client.consumer.positions:Position.keep_unfinished", "finished is None", "True"),
     ),
-    "a lane is a stack": (rules.IN_ORDER, 0, Edit(f"{WINDOW}._advance", "popleft", "pop")),
+    "a lane is a stack": (rules.IN_ORDER, 9, Edit(f"{WINDOW}._advance", "popleft", "pop")),
     "a retry never comes": (rules.ALL_HANDLED, 0, Edit(f"{DISPATCHER}._retry", "not job.is_stale", "False")),
 }
 """Each mistake's rule, and a seed that has caught it. Any change to the clients may shift that."""

@@ -13,7 +13,7 @@ from simulation.programs.script import BUSY, HANG_S, POLL_LIMIT_S, QUIET, WORK_S
 from walrusmq.client import Consumer, NotAcknowledged, Producer, ShareConsumer, TopicPartition
 
 MAX_UNSENT = 6
-"""A result must have left by the time that this many later ones are enqueued."""
+"""A result must have left by the time that this many later ones are enqueued. After a long block, it leaves at once."""
 MAX_WAIT_S = 8
 
 
@@ -250,7 +250,8 @@ class Program:
         )
 
         self.unsent.append(delivery)
-        if len(self.unsent) > MAX_UNSENT:
+        has_blocked_long = self.script.way == "source" and self.script.block_s >= 1
+        if len(self.unsent) > (0 if has_blocked_long else MAX_UNSENT):
             is_sent = self.unsent.popleft().done()
             self.world.hold(is_sent or not self.world.is_troubled, rules.DUE_WORK, "the results don't leave")
 

@@ -486,6 +486,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
         If `process` isn't running, its next call returns at once. Use it for SIGTERM:
         ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
+
+        >>> async def greet_once(record):
+        ...     print("hello,", record.value)
+        ...     consumer.stop_processing()
+        >>> async with Consumer("localhost:9092", "greetings") as consumer:
+        ...     await consumer.process(greet_once)
+        hello, b'hello'
         """
         self._cluster.check_caller()
         self._calls.stop()
