@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins, port_security
@@ -73,6 +74,9 @@ STOP_GRACE_S = 1.0
 ROLLOVERS_GRACE_S = 0.4
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
 LEAVE_TIMEOUT_S = 0.8
+#: The default time limit for the hand-over and the last uploads together. With `MAX_STOP_S`, it fits into the ten
+#: seconds after which Docker kills a container.
+LEAVE_S = 6.5
 
 
 class Node:
@@ -159,6 +163,8 @@ class Node:
         self._stopping: asyncio.Task[None] | None = None
         #: The loop time at which a shutdown stops waiting for clients. All its waits share this one deadline.
         self._answer_until_s = 0.0
+        #: What the hand-over has left of `LEAVE_S`.
+        self._upload_limit_s = math.inf
 
     async def __aenter__(self) -> Node:
         await self.start()
@@ -275,14 +281,31 @@ class Node:
         self.lifecycle.is_serving = True
 
     async def drain(self) -> None:
-        """Before `stop`, move all partitions away, and wait until the cluster can do without this node.
+        """Before `stop`, hand this node's work over to the others, while it still serves.
 
-        This takes at most ``drain.on.stop.ms``.
+        This takes at most ``drain.on.stop.ms``, or `LEAVE_S` without that setting.
         """
-        if self.settings.drain_on_stop_ms and len(self.image.nodes) > 1:
-            from walrusmq.broker.assembly.draining import Drain
+        settings = self.settings
+        if len(self.image.nodes) < 2:
+            return
 
-            await Drain(self._parts, self.partitions).run()
+        from walrusmq.broker.assembly.draining import Drain
+
+        drain = Drain(self._parts, self.partitions, self.cluster.is_connected)
+        if settings.drain_on_stop_ms:
+            await drain.drain(settings.drain_on_stop_ms / 1000)
+        elif not settings.is_given("drain.on.stop.ms"):
+            began_s = self.awake.monotonic()
+            await drain.leave(LEAVE_S / 2 if settings.store_stop_s else LEAVE_S)
+            self._upload_limit_s = LEAVE_S - (self.awake.monotonic() - began_s)
+
+    @property
+    def extra_stop_s(self) -> float:
+        """How much longer than `MAX_STOP_S` it may take to `drain` and `stop`."""
+        settings = self.settings
+        if len(self.image.nodes) > 1 and not settings.is_given("drain.on.stop.ms"):
+            return LEAVE_S
+        return settings.drain_on_stop_ms / 1000 + settings.store_stop_s
 
     async def stop(self) -> None:
         """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
@@ -339,7 +362,7 @@ class Node:
 
         # Upload after the last request has appended its records, and before the logs are closed.
         if may_lead and self.object_store is not None and self.failure is None:
-            await self.object_store.store_all()
+            await self.object_store.store_all(self._upload_limit_s)
         await self._opened.aclose()
         self._deadline_timer.stop()
 

@@ -307,6 +307,9 @@ REPAIR_BACKLOG = Metric(
 REPLICATED_BYTES = Metric(
     "walrus_replicated_bytes_total", Kind.COUNTER, "Bytes of batches that this node has sent to followers."
 )
+FOLLOWER_DROPS = Metric(
+    "walrus_follower_drops_total", Kind.COUNTER, "How often an open segment led by this node has dropped a follower."
+)
 FOLLOWER_BACKLOG = Metric(
     "walrus_follower_unacknowledged_bytes",
     Kind.GAUGE,

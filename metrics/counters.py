@@ -99,6 +99,7 @@ class Metrics:
     forwarded: dict[LabelValues, int] = _value_of(catalogue.FORWARDED)
     dropped_records: int = _value_of(catalogue.DROPPED_RECORDS)
     retention_segments: int = _value_of(catalogue.RETENTION_SEGMENTS)
+    follower_drops: int = _value_of(catalogue.FOLLOWER_DROPS)
     replicated_bytes: int = _value_of(catalogue.REPLICATED_BYTES)
     retention_bytes: int = _value_of(catalogue.RETENTION_BYTES)
     compaction_bytes: int = _value_of(catalogue.COMPACTION_BYTES)

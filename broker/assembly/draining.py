@@ -1,6 +1,9 @@
-"""Graceful shutdown (``drain.on.stop.ms``), which `Node.drain` runs.
+"""A node's preparation for its stop, which `Node.drain` runs. The node serves clients throughout.
 
-To drain, a node marks itself as draining in the metadata log, moves its partitions to other nodes, and waits until the
+By default the node *leaves*, within seconds: it marks itself as stopping, hands over what it leads, and waits until the
+other leaders have dropped it as a follower. It doesn't leave if the others would have no majority anyway.
+
+With ``drain.on.stop.ms``, it *drains* first: it marks itself as draining, moves its partitions, and waits until the
 cluster has a majority and enough replicas without it. Nodes that are told to stop together take turns, in the order of
 those marks. If all live nodes are draining, the whole cluster is being stopped, and no node waits.
 """
@@ -10,28 +13,38 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
-from collections.abc import Set
+import math
+from collections.abc import Callable, Coroutine, Set
 
 from walrusmq.broker.cluster.leaving import format_count
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.members import DRAINING, is_draining, possible_replicas
+from walrusmq.broker.metadata.members import DRAINING, is_draining, min_insync, possible_replicas
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
-from walrusmq.broker.partitions.controlled_shutdown import ROLLOVERS_AT_ONCE, redirect_clients
+from walrusmq.broker.partitions.controlled_shutdown import may_move, redirect_clients
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
 from walrusmq.runtime.log_budget import LogInterval
 from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
 
 logger = logging.getLogger("walrusmq.node")
 
 CHECK_EVERY_S = 0.25
+DROPS_CHECK_S = 0.1
+QUICK_CHECK_S = 0.01
+"""How soon a leaving node notices that the whole cluster stops."""
+HAND_OVERS_AT_ONCE = 25
+"""They share requests and syncs. With more, each partition's producers would wait longer."""
+HAND_OVER_S = 2.0
+"""How long one round of hand-overs or drops is waited for."""
 NO_MAJORITY_S = 5.0
 """A node stops draining after this long without a lease, since it can't serve anyway. An election takes less."""
 MOVE_TIMEOUT_S = 20.0
@@ -75,39 +88,140 @@ def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterIm
     return count
 
 
-class Drain:
-    """One node's preparation for its stop. The node serves clients throughout."""
+def _priority(partition: Partition) -> tuple[bool, float]:
+    """A partition with one replica and records ranks high, because it can't fail over."""
+    if partition.followers is not None:
+        return partition.config.is_reserved, partition.followers.written_s
+    return partition.config.is_reserved, math.inf if partition.log.position else -math.inf
 
-    def __init__(self, parts: NodeParts, partitions: PartitionServices) -> None:
+
+class Drain:
+    """One node's preparation for its stop."""
+
+    def __init__(self, parts: NodeParts, partitions: PartitionServices, is_connected: Callable[[int], bool]) -> None:
         self._parts = parts
         self._image = parts.image
         self._node_id = parts.me.node_id
         self._partitions = partitions
+        self._is_connected = is_connected
         self._ahead: set[int] = set()
         """The nodes that began to drain before this one, and are still draining. They may stop at any moment."""
         self._obstacle = "it still leads partitions"
 
-    async def run(self) -> None:
-        """Return when the node can stop, when waiting has become pointless, or after ``drain.on.stop.ms``."""
-        limit_s = self._parts.settings.drain_on_stop_ms / 1000
+    async def leave(self, limit_s: float) -> None:
+        """Return when the node has left, when that has become pointless, or after the limit."""
+        if not (self._image.supports(Feature.DROPS) and self._can_others_go_on()):
+            return
+
+        try:
+            await self._race(limit_s, self._leave(), self._wait_until_others_stop())
+        except TimeoutError:
+            logger.warning(
+                "this node stops after %g s, although %s. drain.on.stop.ms gives it more time", limit_s, self._obstacle
+            )
+
+    async def drain(self, limit_s: float) -> None:
+        """Return when the cluster can do without the node, when waiting has become pointless, or after the limit."""
         if not is_draining(self._image, self._node_id):
             self._note_draining_nodes()
 
         self._image.subscribe(self._follow)
-        tasks = [asyncio.create_task(self._drain(limit_s)), asyncio.create_task(self._wait_until_out_of_service())]
+        try:
+            await self._race(limit_s, self._drain(limit_s), self._wait_until_out_of_service())
+        except TimeoutError:
+            logger.error("drain.on.stop.ms has passed, so this node stops although %s", self._obstacle)
+        finally:
+            self._image.unsubscribe(self._follow)
+
+    async def _race(self, limit_s: float, *coroutines: Coroutine[None, None, None]) -> None:
+        """Run the coroutines until one has ended. Raises TimeoutError."""
+        tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
         try:
             async with self._parts.awake.timeout(limit_s):
                 done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 if (error := task.exception()) is not None:
                     logger.error("the drain has failed, so this node stops without it", exc_info=error)
-        except TimeoutError:
-            logger.error("drain.on.stop.ms has passed, so this node stops although %s", self._obstacle)
         finally:
-            self._image.unsubscribe(self._follow)
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+    def _staying_nodes(self) -> set[int]:
+        others = (node.id for node in self._image.live_nodes if not node.is_stopping and node.id != self._node_id)
+        return set(filter(self._is_connected, others))
+
+    def _can_others_go_on(self) -> bool:
+        lifecycle = self._parts.lifecycle
+        voters = self._parts.proposer.log.core.configuration.voters
+        is_in_service = lifecycle.is_serving and not lifecycle.is_aside and self._partitions.leases.is_valid
+        return is_in_service and len(voters & self._staying_nodes()) > len(voters) // 2
+
+    async def _wait_until_others_stop(self) -> None:
+        while self._can_others_go_on():  # noqa: ASYNC110 (no event marks the end of a lease or a connection)
+            await asyncio.sleep(QUICK_CHECK_S)
+        logger.info("the other nodes are stopping too, or can't be reached, so this one doesn't wait")
+
+    async def _leave(self) -> None:
+        await self._mark_stopping()
+        led_count = self._image.led_counts[self._node_id]
+
+        # A rollover that was under way may have kept a partition here, or brought one. So repeat while that helps.
+        fewest = math.inf
+        while 0 < len(led := list(filter(may_move, await self._led_partitions()))) < fewest:
+            fewest = len(led)
+            await self._hand_over(led)
+
+        await self._wait_until_dropped()
+        if led_count:
+            await redirect_clients(self._partitions.led)
+        logger.info("this node has left (partitions that it still leads: %d)", self._image.led_counts[self._node_id])
+
+    async def _mark_stopping(self) -> None:
+        await propose_with_retries(
+            self._parts.proposer.propose,
+            lambda: MarkStopping(node_id=self._node_id, incarnation=self._parts.me.incarnation),
+            pause_s=CHECK_EVERY_S,
+            on_retry=lambda error: logger.debug("the stop isn't recorded yet, retrying: %s", error),
+        )
+
+    async def _led_partitions(self) -> list[Partition]:
+        """The coordinators' partitions come first, and then those that were written last."""
+        led = self._parts.slicer.each(list(self._image.partitions_led_by(self._node_id)))
+        opened = [self._partitions.led.get(topic.id, index) async for topic, index, _ in led]
+        return sorted((partition for partition in opened if partition is not None), key=_priority, reverse=True)
+
+    async def _hand_over(self, partitions: list[Partition]) -> None:
+        """Each partition takes records until its turn has come. One that is stuck doesn't hold up the rest."""
+        rollovers = self._partitions.rollovers
+        for some in batches(partitions, HAND_OVERS_AT_ONCE):
+            begun = [rollovers.begin(partition, RolloverReason.DRAIN) for partition in some if not partition.is_gone]
+            if begun:
+                await asyncio.wait(begun, timeout=rollovers.scaled_timeout_s(HAND_OVER_S))
+
+    async def _wait_until_dropped(self) -> None:
+        """Wait for as long as the leaders make progress."""
+        clock = self._parts.awake
+        self._obstacle = "it still follows partitions"
+        fewest = math.inf
+        progress_s = clock.monotonic()
+        while count := await self._parts.slicer.run(self._count_followed()):
+            if count < fewest:
+                fewest = count
+                progress_s = clock.monotonic()
+            elif clock.monotonic() - progress_s > self._partitions.rollovers.scaled_timeout_s(HAND_OVER_S):
+                return
+            await asyncio.sleep(DROPS_CHECK_S)
+
+    def _count_followed(self) -> Steps[int]:
+        """Count the open segments that this node follows, although enough other nodes could."""
+        count = 0
+        staying = self._staying_nodes()
+        for topic, _, partition in list(self._image.partitions()):
+            if partition.open.leader in staying and self._node_id in partition.open.members:
+                count += min_insync(self._image, partition, self._partitions.led.log_config(topic)) <= len(staying)
+            yield
+        return count
 
     def _follow(self, change: MetadataChange) -> None:
         self._note_draining_nodes()
@@ -152,6 +266,10 @@ class Drain:
                 )
             await asyncio.sleep(CHECK_EVERY_S)
 
+        if self._image.supports(Feature.DROPS) and self._can_others_go_on():
+            await self._mark_stopping()
+            await self._wait_until_dropped()
+
         await redirect_clients(self._partitions.led)
         if left := self._image.led_counts[self._node_id]:
             logger.warning(
@@ -181,7 +299,7 @@ class Drain:
         progress_s = clock.monotonic()
         backoff = Backoff(CHECK_EVERY_S, LONGEST_PAUSE_S)
         for attempt in itertools.count():
-            if not (led := list(self._image.partitions_led_by(self._node_id))):
+            if not (led := await self._led_partitions()):
                 return
 
             if len(led) < fewest:
@@ -193,18 +311,9 @@ class Drain:
             else:
                 led = [led[attempt % len(led)]]
 
-            for some in batches(led, ROLLOVERS_AT_ONCE):
-                partitions = [self._partitions.led.get(topic.id, index) for topic, index, _ in some]
-                if begun := [
-                    rollovers.begin(partition, RolloverReason.DRAIN)
-                    for partition in partitions
-                    if partition is not None
-                ]:
-                    await asyncio.wait(begun, timeout=MOVE_TIMEOUT_S)
-
-            await asyncio.sleep(
-                backoff.advance_s() if self._image.led_counts[self._node_id] >= fewest else CHECK_EVERY_S
-            )
+            await self._hand_over(led)
+            if left := self._image.led_counts[self._node_id]:
+                await asyncio.sleep(backoff.advance_s() if left >= fewest else CHECK_EVERY_S)
 
     async def _why_still_needed(self) -> str:
         """Say why the cluster needs this node, or return an empty string if it doesn't."""

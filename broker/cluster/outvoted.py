@@ -131,17 +131,19 @@ def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: Par
     """
     if theirs is None:
         return False
+
+    writers = (*theirs.open.members, *theirs.open.dropped_members)
     if segment_id >= theirs.open.id:
         # If this node is the only replica, no other node can have written later segments. Startup recovers them.
         is_only_member = theirs.open.members == (me,)
-        return is_only_member or (segment_id == theirs.open.id and me in theirs.open.members)
+        return is_only_member or (segment_id == theirs.open.id and me in writers)
 
     if (sealed := _find_sealed_segment(theirs, segment_id) or merged_over(theirs.sealed, segment_id)) is None:
         return False
 
     # A merge after the divergence leaves nothing to compare. But a later segment may show that the piece is older.
     later = (segment.holders for segment in theirs.sealed if segment.id > segment_id)
-    if sealed.epochs and any(me in nodes for nodes in chain(later, [theirs.open.members])):
+    if sealed.epochs and any(me in nodes for nodes in chain(later, [writers])):
         return True
 
     own = None if ours is None else _find_sealed_segment(ours, segment_id)

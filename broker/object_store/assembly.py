@@ -137,12 +137,12 @@ class ObjectStore:
         self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
         self._scans.schedule()
 
-    async def store_all(self) -> None:
+    async def store_all(self, limit_s: float) -> None:
         """Before a clean shutdown, upload this node's records, and then a snapshot of the metadata."""
         if not self._parts.settings.store_stop_s:
             return
 
-        until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s
+        until_s = asyncio.get_running_loop().time() + min(limit_s, self._parts.settings.store_stop_s)
         try:
             async with asyncio.timeout_at(until_s):
                 await self._cleaner.abandon()

@@ -34,7 +34,7 @@ async def move_active_partitions(
     in_use = [
         partition
         async for partition in slicer.each(led)
-        if _may_move(partition) and _is_in_use(partition, store, now_ms)
+        if partition.is_open and may_move(partition) and _is_in_use(partition, store, now_ms)
     ]
     if not in_use:
         return
@@ -58,16 +58,14 @@ async def redirect_clients(led: LedPartitions) -> None:
     await asyncio.sleep(REDIRECT_S)
 
 
-def _may_move(partition: Partition) -> bool:
+def may_move(partition: Partition) -> bool:
     """Whether a partition can move to another leader.
 
-    A replicated partition can, unless its segment is already being sealed. An unreplicated partition can't if its topic
-    has rotation turned off, or is a compacted topic that isn't internal.
+    A replicated partition can. An unreplicated partition can't if its topic has rotation turned off, or is a compacted
+    topic that isn't internal.
     """
     config = partition.config
-    return partition.is_open and (
-        config.rotates_leader or partition.log.segment.is_replicated or (config.is_reserved and config.rotates)
-    )
+    return config.rotates_leader or partition.log.segment.is_replicated or (config.is_reserved and config.rotates)
 
 
 def _is_in_use(partition: Partition, store: SegmentStore, now_ms: int) -> bool:

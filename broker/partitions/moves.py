@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.metadata.image_parts import RolledOver
+from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import EPOCH_RAISING_REASONS
 
 
@@ -43,6 +44,14 @@ class Moves:
         """Whether the log hasn't been truncated since that epoch, so that positions from that epoch are valid."""
         since = self._intact_since.get(topic_id, {}).get(index)
         return since is not None and leader_epoch >= since
+
+    def may_strand_readers(self, config: LogConfig) -> bool:
+        """Whether a partition with this config needs a new epoch when it loses a follower.
+
+        franz-go waits half an hour for a preferred replica that has died, unless the leader or its epoch changes.
+        Internal topics are left out, because a coordinator loads its state again in a new epoch.
+        """
+        return self.has_rack_readers and not config.is_reserved
 
     def begin_redirecting(self) -> None:
         """Stop forwarding for moved partitions, so that clients find the new leaders before this node shuts down."""

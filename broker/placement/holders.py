@@ -43,7 +43,9 @@ def wanted_holders(
     layout = layout_of(image)
     present = segment.holders
     staying = [node_id for node_id in present if node_id in layout.nodes]
-    able = [node_id for node_id in layout.nodes if image.is_live(node_id) and node_id not in passed_over]
+    # A node that is about to stop gets no new replica, and is waited for as if it were down.
+    up = [node.id for node in image.nodes.values() if node.is_live and (node.id in present or not node.is_stopping)]
+    able = [node_id for node_id in layout.nodes if node_id in up and node_id not in passed_over]
     if not segment.size_bytes:  # there is nothing to copy, but a node can't leave while a segment names it
         return list(present) if len(staying) == len(present) else staying or able[:1] or list(present)
 
@@ -62,7 +64,7 @@ def wanted_holders(
     expected = _find_expected_holders(image, partition, segment, config, count)
     awaited = []
     if _can_wait(image, partition, segment, config):
-        down = [node_id for node_id in (*staying, *expected) if not image.is_live(node_id)]
+        down = [node_id for node_id in (*staying, *expected) if node_id not in up]
         awaited = [node_id for node_id in down if node_id not in given_up]
     chosen = list(dict.fromkeys([*required, *live, *awaited]))[:count]
 
@@ -81,7 +83,7 @@ def wanted_holders(
         chosen = _spread(layout, chosen, [*preferred, *takers], allowed)
 
     # A holder that is no longer wanted stays until another node has taken its place.
-    holders = [node_id for node_id in chosen if node_id in present or image.is_live(node_id)]
+    holders = [node_id for node_id in chosen if node_id in present or node_id in up]
     spare = [node_id for node_id in present if node_id not in holders]
     spare.sort(key=lambda node_id: not image.is_live(node_id))
     holders += spare[: count - len(holders)]

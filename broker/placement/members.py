@@ -57,11 +57,11 @@ def wanted_members(
 ) -> list[int]:
     """Choose up to ``count`` members: the leader, the preferred nodes, and then stand-ins from the least used racks.
 
-    The ``present`` members are the first choice of stand-ins. Nodes that are dead, leaving or ``passed_over`` are
-    skipped. A draining node is used only if there are too few others.
+    The ``present`` members are the first choice of stand-ins. Nodes that are dead, stopping, leaving or
+    ``passed_over`` are skipped. A draining node is used only if there are too few others.
     """
     layout = layout_of(image)
-    able = [node.id for node in image.live_nodes if not node.is_leaving and node.id not in passed_over]
+    able = [node.id for node in image.live_nodes if not (node.is_leaving or node.is_stopping or node.id in passed_over)]
     willing = [node_id for node_id in able if not is_draining(image, node_id)]
 
     drawn: Sequence[int] = ()
@@ -137,11 +137,16 @@ def wanted_change(
     if len(segment.members) < needed:
         return Change(RolloverReason.REPLICA_GAINED)
 
+    if image.is_stopping(segment.leader):
+        return None  # its hand-over chooses the next members
+
     passed_over = unproven - set(segment.members)
     if (change := _change_of_leader(image, partition, passed_over)) is not None:
         return change
 
     wanted = members_without_move(image, partition, passed_over)
+    if len(wanted) < needed and any(map(image.is_stopping, segment.members)):
+        wanted = members_without_move(image, partition)  # an unproven node is about to be needed
     if len(wanted) > len(segment.members):
         return Change(RolloverReason.REPLICA_GAINED)
     if set(wanted) != set(segment.members) and len(wanted) >= needed:

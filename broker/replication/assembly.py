@@ -10,14 +10,16 @@ import logging
 
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
-from walrusmq.broker.metadata.changes import MetadataChange
+from walrusmq.broker.metadata.changes import ImageReplaced, MetadataChange
 from walrusmq.broker.metadata.commands import (
     AssignPartition,
     CreatePartitions,
     CreateTopic,
+    DropFollowers,
     EndSession,
     Loss,
     MarkLeaving,
+    MarkStopping,
     RegisterNode,
     RolloverSegment,
     SetConfigs,
@@ -29,6 +31,7 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
+from walrusmq.broker.replication.drops import Drops
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followed_partitions import FollowedPartitions
 from walrusmq.broker.replication.followers import Followers
@@ -47,6 +50,9 @@ from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.replication")
+
+STOPPING_TOGETHER_S = 0.1
+"""How long a stopping follower is kept. If this node is told to stop too, the segment should keep its replicas."""
 
 
 class ReplicationServices:
@@ -73,7 +79,7 @@ class ReplicationServices:
             on_lost=self._lost,
             on_failed_sync=self.report_failed_sync,
         )
-        self._watermarks = Watermarks(led, cluster, parts.slicer)
+        self._watermarks = Watermarks(parts, led, cluster)
         self.followed = FollowedPartitions(parts, store, cluster.call, led.log_config)
         self._followers = Followers(parts, store, led.log_config, has_opened, self.followed.raise_high_watermarks)
 
@@ -91,7 +97,8 @@ class ReplicationServices:
             is_copy=cluster.is_copy,
         )
 
-        self._member_changes = MemberChanges(parts, led, rollovers, self.rejoins)
+        self._drops = Drops(parts, led, rollovers, cluster.is_connected)
+        self._member_changes = MemberChanges(parts, led, rollovers, self._drops, self.rejoins)
         self.streamed = self._followers.streamed
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
@@ -117,6 +124,7 @@ class ReplicationServices:
             self._has_opened.clear()
             self._parts.image.unsubscribe(self._follow)
         self.stream.stop()
+        await self._drops.stop()
         await self.followed.stop()
         for part in (self.failover, self._member_changes, self._followers, self.close_handler, self._store.followed):
             await part.stop()
@@ -127,9 +135,17 @@ class ReplicationServices:
         self.followed.follow(change)
 
         command = change.command
+        if isinstance(command, ImageReplaced):
+            self._drops.catch_up()
+
         match command:
             case RolloverSegment():
                 self._rolled_over(command)
+            case DropFollowers():
+                self._drops.stop_counting(change.result_as(list))
+                self._member_changes.check_soon()
+            case MarkStopping():
+                self._member_changes.check_later(STOPPING_TOGETHER_S)
             case RegisterNode() | EndSession() | UnregisterNode():
                 self._node_changed(command)
             case _ if change.affects_everything or isinstance(command, SetConfigs):
@@ -179,7 +195,8 @@ class ReplicationServices:
 
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
             self._back_off_from(node_id)
-        self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)
+        if not self._drops.request((partition.topic_id, partition.index)):
+            self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)
 
     def _back_off_from(self, node_id: int) -> None:
         self.rejoins.record_failure(node_id, self._parts.clock.monotonic())

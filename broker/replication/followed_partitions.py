@@ -17,6 +17,7 @@ from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
     DeleteTopic,
+    DropFollowers,
     MoveLogStart,
     MoveSegment,
     RolloverSegment,
@@ -132,7 +133,7 @@ class FollowedPartitions:
             case RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment() | SetHolders():
                 if (partition := self._partitions.get((command.topic_id, command.partition))) is not None:
                     self._close(partition)
-            case _ if change.affects_everything or isinstance(command, DeleteTopic | SetConfigs):
+            case _ if change.affects_everything or isinstance(command, DeleteTopic | DropFollowers | SetConfigs):
                 self._close_all()
 
     def _close(self, partition: FollowedPartition) -> None:

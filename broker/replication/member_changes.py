@@ -1,7 +1,7 @@
 """Changes the replicas of the partitions that this node leads, after a failure, a join or a reassignment.
 
-An open segment's replicas (its *members*) are fixed. So each change is a *rollover*: the segment is sealed, and the
-next one opens with the new members.
+An open segment's replicas (its *members*) can only shrink, by ``drops``. Any other change is a *rollover*: the segment
+is sealed, and the next one opens with the new members.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.placement.members import Change, wanted_change
+from walrusmq.broker.replication.drops import Drops
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
@@ -29,14 +30,17 @@ CHECK_AGAIN_S = 0.5
 class MemberChanges:
     """Compares each open segment's members with the wanted ones, after a change of nodes, assignments or settings.
 
-    If they differ, it starts a rollover. An open segment's members never change.
+    If they differ, it requests a drop, or else starts a rollover.
     """
 
-    def __init__(self, parts: NodeParts, led: LedPartitions, rollovers: Rollovers, rejoins: Rejoins) -> None:
+    def __init__(
+        self, parts: NodeParts, led: LedPartitions, rollovers: Rollovers, drops: Drops, rejoins: Rejoins
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._led = led
         self._rollovers = rollovers
+        self._drops = drops
         self._rejoins = rejoins
         self._checks: WorkQueue[None] = WorkQueue(
             self._check_all, 1, logger, "checking the members of segments", RetryPolicy(CHECK_AGAIN_S, CHECK_AGAIN_S)
@@ -57,10 +61,10 @@ class MemberChanges:
         if self._has_started:
             self._checks.add(None)
 
-    def check_later(self) -> None:
-        """Check all partitions within `CHECK_AGAIN_S`."""
+    def check_later(self, delay_s: float = CHECK_AGAIN_S) -> None:
+        """Check all partitions after this time, unless a check is scheduled already."""
         if self._has_started:
-            self._checks.add_later(None, CHECK_AGAIN_S)
+            self._checks.add_later(None, delay_s)
 
     def check_new_segment(self, topic_id: bytes, index: int) -> None:
         """Schedule a check if a segment that has just opened here lacks some of its wanted members."""
@@ -101,7 +105,9 @@ class MemberChanges:
                 known[key] = self._judge(partition, config)
 
             change, waits = known[key]
-            if change is not None:
+            if change is not None and self._drops.request((topic.id, index)):
+                self.check_later()  # in case the drop fails
+            elif change is not None:
                 self._begin(topic.id, index, change)
             elif waits:
                 self.check_later()

@@ -242,13 +242,9 @@ class Seals:
         await propose_rollover(self._parts.proposer, command, led)
 
     def _may_strand_readers(self, seal: Seal, old: OpenSegment, members: Sequence[int]) -> bool:
-        """Whether the leader stays, and drops a follower that may have readers. The epoch must then rise.
-
-        franz-go waits half an hour for a preferred replica that has died, unless the leader or its epoch changes.
-        Internal topics are left out, because a coordinator loads its state again in a new epoch.
-        """
-        drops_follower = members[0] == old.leader and not set(old.members) <= set(members)
-        return drops_follower and self._moves.has_rack_readers and not seal.config.is_reserved
+        """Whether the leader stays, and drops a follower that may have readers. The epoch must then rise."""
+        drops_follower = members[0] == old.leader and not {*old.members, *old.dropped_members} <= set(members)
+        return drops_follower and self._moves.may_strand_readers(seal.config)
 
     async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
         """Return the nodes that confirm a complete replica. If too few members do, other nodes copy the segment."""
@@ -280,7 +276,7 @@ class Seals:
         A member that is behind gets none yet: files of the next segment would make its missing log look lost.
         """
         leader = self._next_leader(seal)
-        behind = set(partition.open.members) - set(seal.members)
+        behind = {*partition.open.members, *partition.open.dropped_members} - set(seal.members)
         members = self._members(seal, partition, leader, needed)
         await self._offer_to(
             seal, leader, [node_id for node_id in self._list_unasked_members(seal, members) if node_id not in behind]
@@ -352,7 +348,12 @@ class Seals:
             present=() if seal.rotates else seal.members,
             draw=self._draw(seal),
         )
-        return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
+        if len(members) >= needed:
+            return members
+
+        members = wanted_members(image, leader, needed, members, unable)
+        stopping = [node.id for node in image.live_nodes if node.is_stopping and node.id not in unable]
+        return list(dict.fromkeys([*members, *stopping]))[:needed]
 
     def _backing_off(self, seal: Seal) -> set[int]:
         """Return the nodes to avoid as next members: they failed recently, and haven't kept up with this segment."""

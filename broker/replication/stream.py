@@ -3,7 +3,7 @@
 The batches from one iteration of the event loop go to a follower in one request, called a *frame*. A follower is *lost*
 for a segment if it refuses batches, is disconnected, makes no progress within the `ReplicaTimeout`, or lags by
 that much while another follower is much faster. A lost follower still counts for the high watermark. So nothing more is
-acknowledged until a new segment opens without that follower.
+acknowledged until the metadata has dropped that follower, or a new segment opens without it.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class ReplicatedSegment:
     def record_ack(self, node_id: int, end: Mark) -> None:
         """Record that a follower has stored the log up to ``end``, and advance the high watermark if possible."""
         acknowledged = self._acknowledged
-        if self._followers and node_id not in self.lost and end > acknowledged[node_id]:
+        if self._followers and node_id not in self.lost and end > acknowledged.get(node_id, end):
             acknowledged[node_id] = end
             self.copied = min(acknowledged.values())
             self.partition.raise_high_watermark()
@@ -116,6 +116,20 @@ class ReplicatedSegment:
         self.lost.add(node_id)
         self._check_caught_up()
         return True
+
+    def drop(self, node_id: int) -> None:
+        """Stop counting a follower, once the metadata has dropped it."""
+        if node_id not in self._acknowledged:
+            return
+
+        self.lose(node_id)
+        if not self.partition.is_open:
+            return  # its seal may rely on the high watermark being final
+
+        self.lost.discard(node_id)
+        del self._acknowledged[node_id]
+        self.copied = min(self._acknowledged.values())
+        self.partition.raise_high_watermark()
 
     async def caught_up(self) -> None:
         """Wait until each follower has everything, or is lost. Call this once appends have stopped."""
@@ -370,7 +384,8 @@ class Stream:
 
     def _lose(self, follower: Follower, segments: list[ReplicatedSegment], why: str) -> None:
         lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
-        if lost and (others := self._warnings.admit(self._loop.time())) is not None:
+        is_news = bool(lost) and not self._image.is_stopping(follower.node_id)
+        if is_news and (others := self._warnings.admit(self._loop.time())) is not None:
             named = str(lost[0])
             if len(lost) > 1:
                 named += f" and {len(lost) - 1} more"

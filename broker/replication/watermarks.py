@@ -13,13 +13,13 @@ from collections.abc import Callable
 from itertools import islice
 
 from walrusmq.broker.cluster.cluster import Cluster
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.messages.internal.stream_batches import StreamBatchesRequest, Watermark
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchWatermarksRequest, WatchWatermarksResponse
-from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.replication")
@@ -33,10 +33,11 @@ MAX_WATERMARKS = 500
 class Watermarks:
     """Answers the followers' requests for watermarks, and keeps a `WatchingFollower` for each."""
 
-    def __init__(self, led: LedPartitions, cluster: Cluster, slicer: TimeSlicer) -> None:
+    def __init__(self, parts: NodeParts, led: LedPartitions, cluster: Cluster) -> None:
         self._led = led
         self._cluster = cluster
-        self._slicer = slicer
+        self._slicer = parts.slicer
+        self._image = parts.image
         self._followers: dict[int, WatchingFollower] = {}
 
     async def answer(self, request: WatchWatermarksRequest, peer: Peer) -> WatchWatermarksResponse:
@@ -51,7 +52,10 @@ class Watermarks:
         response = WatchWatermarksResponse()
         async for watched in self._slicer.each(request.partitions):
             partition = self._led.get(watched.topic_id, watched.partition)
-            if partition is not None and node_id in partition.log.segment.members:
+            if (
+                partition is not None
+                and node_id in self._image.partition(partition.topic_id, partition.index).open.members
+            ):
                 self._followers[node_id].watch(partition)
                 response.watermarks.append(_watermark_of(partition))
         return response

@@ -100,9 +100,15 @@ def replicas() -> tuple[list[Panel], list[Panel]]:
             {
                 "failovers": per_minute("walrus_segment_rollovers_total", ALL, 'reason="leader_lost"'),
                 "followers lost": per_minute("walrus_segment_rollovers_total", ALL, 'reason="replica_lost"'),
+                "followers dropped": per_minute("walrus_follower_drops_total", ALL),
                 "damaged copies": per_minute("walrus_damaged_copies_total", ALL),
             },
-            colours={"failovers": "orange", "followers lost": "yellow", "damaged copies": "red"},
+            colours={
+                "failovers": "orange",
+                "followers lost": "yellow",
+                "followers dropped": "blue",
+                "damaged copies": "red",
+            },
         ),
     ]
 

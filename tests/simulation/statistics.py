@@ -35,6 +35,7 @@ class Statistics:
     rollovers: int = 0
     moves: int = 0
     """Rollovers after which another node leads."""
+    drops_proposed: int = 0
     merges: int = 0
     records_read: int = 0
     records_read_on_followers: int = 0

@@ -28,7 +28,7 @@ class ListedNodes:
     def __init__(self, image: ClusterImage) -> None:
         self._image = image
         self._lost: dict[int, set[bytes]] = {}
-        """The topics that each node has just lost to a failover."""
+        """The topics that each node has just lost to a failover, or handed over before a stop."""
         self._lost_until_s = 0.0
         self._dead_since: dict[int, tuple[int, float]] = {}
         """For each dead node: its incarnation (which run of its process), and when it was first seen dead."""
@@ -79,7 +79,10 @@ class ListedNodes:
 
     def _follow(self, change: MetadataChange) -> None:
         command = change.command
-        if not isinstance(command, RolloverSegment) or command.reason != RolloverReason.LEADER_LOST:
+        if not isinstance(command, RolloverSegment) or command.reason not in (
+            RolloverReason.LEADER_LOST,
+            RolloverReason.DRAIN,
+        ):
             return
         now_s = asyncio.get_running_loop().time()
         if now_s >= self._lost_until_s:

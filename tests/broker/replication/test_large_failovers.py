@@ -20,6 +20,7 @@ from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime import bursts
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.segment_start import SegmentStart
+from walrusmq.segments.rollover_reason import RolloverReason
 
 
 async def offer_to_node_two(nodes):
@@ -121,7 +122,9 @@ async def test_the_repairs_for_a_node_that_returns_give_way_to_producers(tmp_pat
             for index in range(5):
                 await wire.ask(produce("t", batch_of(b"x"), partition=index), 9)
         await nodes.kill(3)
-        await until(lambda: all(nodes.partition(index).sealed for index in range(5)))
+        await asyncio.wait(
+            [nodes[1].rollovers.begin(partition, RolloverReason.REPLICA_LOST) for partition in nodes[1].led]
+        )
         await nodes.start(3)
         await until(lambda: repaired() == 5)
     assert any(waits_s)

@@ -426,9 +426,15 @@ class Checks:
                     if before is not None and segment.first_offset < before.first_offset and segment.epochs:
                         before = self._merged(sealed.values(), before, segment)
                     self._check_sealed(topic, place, before, segment)
-            if partition.open is not opened and partition.open != opened:
+            if partition.open.id == opened.id and partition.open.dropped_members != opened.dropped_members:
+                self._check_drop(partition)
+            elif partition.open is not opened and partition.open != opened:
                 self._rolled_over((topic.name, place), opened, partition.open)
             self._chains[topic.name, place] = {segment.id: segment for segment in partition.sealed}, partition.open
+
+    def _check_drop(self, partition: PartitionImage) -> None:
+        if len(partition.open.members) < max(2, self._world.plan.min_insync):
+            self.fail(ENOUGH_REPLICAS, f"a drop has left {partition.open}")
 
     def _merged(self, sealed: Iterable[SealedSegment], last: SealedSegment, new: SealedSegment) -> SealedSegment:
         """Check a merged segment's epochs, and return the last piece with the offsets of them all."""

@@ -12,10 +12,12 @@ from simulation.brokers.damage import ROT
 from simulation.brokers.disk import DATA, TOPICS
 from simulation.brokers.machine import Machine
 from simulation.brokers.tcp import Way
-from simulation.events import US_PER_MS
+from simulation.events import US_PER_MS, US_PER_S
 
-from walrusmq.broker.node import Node
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.broker.metadata.commands import DropFollowers
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.node import LEAVE_S, Node
+from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
@@ -70,7 +72,7 @@ class Faults:
             self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
             self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
             self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.reassign: 2, self.remove: 1, self.deafen: 3,
-            self.delay_proposals: 3, self._world.sick_disks.sicken_disk: 3,
+            self.delay_proposals: 3, self._world.sick_disks.sicken_disk: 3, self.leave: 3,
         }  # fmt: skip
         damage = self._world.bit_rot.begin() or (self._world.damage.begin() if self._world.plan.has_damage else {})
         if damage:
@@ -108,6 +110,25 @@ class Faults:
                 int(self._chance.choice([0, 300, 3_000, 15_000]) * self._chance.random()), partial(self._inject, aim)
             )
 
+    def watch_drops(self, machine: Machine, node: Node) -> None:
+        """A node's drops can be delayed, like its other proposals about segments."""
+
+        async def propose(command: Any) -> Any:
+            if isinstance(command, DropFollowers):
+                self._drop_proposed(machine)
+                if self.holds(machine, command):
+                    raise RequestTimedOut("the controller hasn't answered in time")
+            return await Proposer.propose(node.proposer, command)
+
+        node.proposer.propose = propose
+
+    def _drop_proposed(self, leader: Machine) -> None:
+        """In a random seed, a second fault often strikes during a drop, or soon after it."""
+        self._world.statistics.drops_proposed += 1
+        if self._kinds and self._chance.random() < 0.5:
+            delay_us = int(self._chance.choice([0, 3_000, 15_000, 500_000]) * self._chance.random())
+            self._events.after(delay_us, partial(self._inject, self._chance.choice([leader, None])))
+
     def _inject(self, aim: Machine | None) -> None:
         if self._world.is_ending:
             return
@@ -133,6 +154,10 @@ class Faults:
     def stop(self, machine: Machine, duration_us: int) -> None:
         machine.stop(duration_us)
         self._until(duration_us, lambda: None)
+
+    def leave(self, machine: Machine, duration_us: int) -> None:
+        machine.leave(duration_us)
+        self._until(duration_us + int(LEAVE_S * US_PER_S), lambda: None)
 
     def cut_power(self, machine: Machine, duration_us: int) -> None:
         machine.lose_power()
@@ -250,7 +275,7 @@ class Faults:
 
         async def propose(node: Node) -> None:
             with suppress(KafkaError):
-                await node.proposer.propose(command)
+                await Proposer.propose(node.proposer, command)
 
         for machine in self._world.in_service:
             if machine.is_serving and machine.node.proposer.controller_id == machine.node_id:

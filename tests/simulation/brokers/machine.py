@@ -113,6 +113,7 @@ class Machine:
     def _make_node(self, settings: Settings) -> None:
         self.node = node = Node(settings, files=self.files, clock=self, bucket=self.world.bucket)
         self.world.checks.watch(self, node)
+        self.world.faults.watch_drops(self, node)
         self.process.create_task(self._serve(node), name="serving")
 
     async def _serve(self, node: Node) -> None:
@@ -143,6 +144,17 @@ class Machine:
         if self.node is not None and self.is_serving:
             self.note("is told to stop")
             self.process.create_task(self._stop(self.node, down_us), name="stopping")
+
+    def leave(self, down_us: int) -> None:
+        """Like `stop`, after the hand-over that SIGTERM begins."""
+
+        async def leave(node: Node) -> None:
+            await node.drain()
+            await self._stop(node, down_us)
+
+        if self.node is not None and self.is_serving:
+            self.note("is told to leave")
+            self.process.create_task(leave(self.node), name="leaving")
 
     def kill(self, what: str = "is killed") -> None:
         """End the process at once. The kernel closes its sockets, and keeps what it wrote."""

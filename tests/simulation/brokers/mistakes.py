@@ -25,6 +25,7 @@ from simulation.brokers import (
 )
 from simulation.brokers.scenarios import (
     disks,
+    drops,
     failovers,
     flipped_bits,
     freezes,
@@ -35,7 +36,7 @@ from simulation.brokers.scenarios import (
     schemas,
     slowness,
 )
-from simulation.brokers.scene import Scene, Script
+from simulation.brokers.scene import SCRIPT, Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
 
@@ -576,6 +577,40 @@ FOLLOWER_READS = (
     ),
 )
 
+DROPPER = "broker.replication.drops:Drops"
+DROPS = (
+    Mistake(
+        "a drop counts before it is applied",
+        drops.only_a_follower_whose_drop_is_late_is_up,
+        checks.KEEPS_OFFSET,
+        (Edit(f"{DROPPER}._plan", "absent |= segment.lost", "absent |= segment.lost; [*map(segment.drop, absent)]"),),
+    ),
+    Mistake(
+        "a drop leaves too few members",
+        drops.two_drops_of_different_followers_arrive,
+        checks.ENOUGH_REPLICAS,
+        (Edit(f"{IMAGE}.can_drop", "max(2, min_members)", "1"),),
+    ),
+    Mistake(
+        "a drop changes a fenced segment",
+        drops.a_drop_arrives_after_the_fence,
+        SCRIPT,
+        (Edit(f"{IMAGE}.can_drop", "self.is_fenced(partition)", "False"),),
+    ),
+    Mistake(
+        "a dropped follower is a witness",
+        drops.only_a_dropped_follower_is_up,
+        checks.KEEPS_OFFSET,
+        (Edit("broker.metadata.segment_appliers:_take_out", "node_id not in followers", "True"),),
+    ),
+    Mistake(
+        "a snapshot hides a drop from the leader",
+        drops.the_leader_learns_of_a_drop_from_a_snapshot,
+        SCRIPT,
+        (Edit(f"{DROPPER}.catch_up", "in self._led", "in ()"),),
+    ),
+)
+
 MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_REPLICA + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
 MISTAKES += SLOW_DISKS + FOLLOWER_READS
-MISTAKES += ALL_AT_ONCE
+MISTAKES += ALL_AT_ONCE + DROPS

@@ -97,7 +97,8 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
 
     aim_logged_commands(_predict_command_address(settings))
     asyncio.get_running_loop().set_exception_handler(_UnhandledErrors())
-    _stop_at_signals(settings.drain_on_stop_ms / 1000 + settings.store_stop_s)
+    node: Node | None = None
+    _stop_at_signals(lambda: settings.store_stop_s if node is None else node.extra_stop_s)
     if wait_for_owner:
         threading.Thread(target=_stop_after, args=(wait_for_owner,), name="owner", daemon=True).start()
 
@@ -199,7 +200,7 @@ async def _manage_freed_memory() -> None:
         system.return_freed_memory()
 
 
-def _stop_at_signals(extra_s: float) -> None:
+def _stop_at_signals(extra_s: Callable[[], float]) -> None:
     """Cancel this task at the first signal, and end the process at once at the second.
 
     A thread waits for signals, so that the process ends in time even if the disk blocks the event loop.
@@ -212,7 +213,7 @@ def _stop_at_signals(extra_s: float) -> None:
 
     def wait() -> None:
         next_signal()
-        _end_in_time(extra_s)
+        _end_in_time(extra_s())
         loop.call_soon_threadsafe(task.cancel)
         os._exit(128 + next_signal())
 

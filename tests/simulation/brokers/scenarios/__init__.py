@@ -3,6 +3,7 @@
 from simulation.brokers.scenarios import (
     clocks,
     disks,
+    drops,
     failovers,
     flipped_bits,
     freezes,
@@ -20,6 +21,7 @@ __all__ = [
     "PLANS",
     "clocks",
     "disks",
+    "drops",
     "failovers",
     "flipped_bits",
     "freezes",

@@ -60,7 +60,9 @@ def ways_between(these: list[Machine], those: list[Machine]) -> list[Way]:
 
 
 def rollovers(scene: Scene) -> Counter[str]:
-    return sum((Counter(machine.node.metrics.rollovers) for machine in scene.machines), Counter())
+    """By reason. A drop counts like the rollover that it saves."""
+    drops = Counter(replica_lost=sum(machine.node.metrics.follower_drops for machine in scene.machines))
+    return sum((Counter(machine.node.metrics.rollovers) for machine in scene.machines), drops)
 
 
 @scenario(**THREE, topics=(ROTATING, COMPACTED))

@@ -1,0 +1,133 @@
+"""An open segment drops a follower without a seal, and a node leaves before it stops."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from support.nodes.replicated_topic import replicated_topic
+from support.waiting import PATIENCE_S, until
+
+from walrusmq.broker import node
+from walrusmq.broker.assembly import draining
+from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
+from walrusmq.broker.repair.replica_reads import ReplicaReads
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.segments.log.partition_folder import LOG
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def patient_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node, "LEAVE_S", PATIENCE_S)
+    monkeypatch.setattr(draining, "HAND_OVER_S", PATIENCE_S)
+
+
+async def test_a_killed_follower_costs_no_rollover_and_later_copies_only_what_it_has_missed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    positions = []
+    read = ReplicaReads.read
+
+    def record_read(reads, node_id, name, kind, position, *rest, **named):
+        positions.extend([position] if kind == LOG else [])
+        return read(reads, node_id, name, kind, position, *rest, **named)
+
+    monkeypatch.setattr(ReplicaReads, "read", record_read)
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await nodes.put(b"before")
+        prefix_bytes = nodes.leader.led.get("t", 0).log.position
+        await nodes.kill(3)
+        await nodes.put(b"after")
+
+        partition = nodes.partition()
+        assert (partition.open.id, partition.open.members, partition.open.dropped_members) == (1, (1, 2), (3,))
+        counted = Replicas(nodes[1].image).of_open(partition, nodes.leader.led.get("t", 0).config)
+        assert (counted.replicas, counted.isr_size, nodes[1].metrics.follower_drops) == (3, 2, 1)
+
+        await nodes.start(3)
+        await nodes.has_members(1, 2, 3)
+        await until(lambda: 3 in nodes.partition().sealed[0].holders)
+        assert nodes.log_path(3).read_bytes() == nodes.log_path(1).read_bytes()
+        assert min(positions) == prefix_bytes
+
+
+async def test_no_drop_goes_below_min_insync_replicas(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(1, 2, 3, min_insync_replicas="3")
+        await nodes[3].drain()
+        await nodes.put(b"while it still runs")
+        await nodes.kill(3)
+
+        refusals = ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        assert (await nodes.send(b"refused")).error_code in refusals
+        assert nodes.partition().open.members == (1, 2, 3)
+
+
+@pytest.mark.parametrize("given", [{}, {"drain_on_stop_ms": "1h"}])
+@pytest.mark.parametrize("leaver", [1, 3])
+async def test_a_node_leaves_all_segments_while_it_serves_and_only_those_that_it_led_roll_over(
+    tmp_path: Path, leaver: int, given: dict[str, str]
+) -> None:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1, **given) as nodes:
+        await nodes.create(partitions=6, retention_ms="-1")
+        await nodes.put(b"before")
+        expected_ids = [1 + (nodes.partition(index).open.leader == leaver) for index in range(6)]
+
+        await nodes[leaver].drain()
+        assert nodes[leaver].lifecycle.is_serving
+        assert not any(leaver in nodes.partition(index).open.members for index in range(6))
+
+        await nodes.pop(leaver).stop()
+        await nodes.put(b"after")
+        assert [nodes.partition(index).open.id for index in range(6)] == expected_ids
+
+        await nodes.start(leaver)
+        await nodes.has_members(1, 2, 3)
+        assert await nodes.read() == {0: b"before", 1: b"after"}
+
+
+async def test_a_node_that_has_just_restarted_stands_in_for_the_next_that_leaves(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, replica_rejoin_ms="1h") as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes[2].drain()
+        await nodes.pop(2).stop()
+        await nodes.start(2)
+        await until(lambda: all(each.cluster.is_connected(2) and each.image.is_live(2) for each in nodes.values()))
+
+        await nodes[3].drain()
+        assert nodes.partition().open.members == (1, 2)
+
+
+@pytest.mark.parametrize("given", [{"drain_on_stop_ms": 0}, {"feature_level_max": 8}])
+async def test_a_node_stops_at_once_if_it_is_told_to_or_may_be_rolled_back(
+    tmp_path: Path, given: dict[str, int]
+) -> None:
+    async with replicated_topic(tmp_path, **given) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes[3].drain()
+        assert nodes.partition().open.members == (1, 2, 3)
+
+        await nodes.pop(3).stop()
+        await nodes.has_members(1, 2)
+        assert bool(nodes.partition().open.dropped_members) == ("feature_level_max" not in given)
+
+
+async def test_a_node_doesnt_leave_if_the_rest_has_no_majority(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.pop(2).stop()
+        await until(lambda: not nodes[3].image.is_live(2))
+        await nodes[3].drain()
+        assert not nodes[3].image.is_stopping(3)
+
+
+async def test_a_node_stops_when_its_time_is_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+    monkeypatch.setattr(node, "LEAVE_S", 0.2)
+    monkeypatch.setattr(draining.Drain, "_hand_over", lambda *_: asyncio.Event().wait())
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(3, 1, 2)
+        await nodes[3].drain()
+        assert "although it still leads partitions" in caplog.text
