@@ -45,6 +45,7 @@ from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
+from walrusmq.broker.settings.sources import SettingError
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.messages.describe_cluster import PortSecurity
 from walrusmq.runtime.address import Address
@@ -225,6 +226,9 @@ class Node:
         settings = self.settings
         for level, line in settings.notes:
             logger.log(level, "%s", line)
+        if settings.previous_cluster_secret is not None and settings.cluster_secret is None:
+            raise SettingError("previous.cluster.secret is set, so set cluster.secret to the new secret")
+
         self.registry.check_extra()
         self.encryption.start()
         self._opened.push_async_callback(self.encryption.stop)

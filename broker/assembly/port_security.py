@@ -111,11 +111,12 @@ def _for_registry(settings: Settings, address: Address) -> PortSecurity:
 
 def _for_nodes(settings: Settings, *, needs_secret: bool) -> PortSecurity:
     address = settings.internal_listen
-    has_tls = settings.security_inter_broker_protocol == "SSL"
+    has_tls = settings.security_inter_broker_protocol == "SSL" and not settings.allow_plaintext_nodes
     if needs_secret or has_tls:
         secret = "cluster.secret" if settings.cluster_secret else "the file cluster.secret in the data folder"
         who = _describe_credentials({secret: needs_secret, "a certificate": has_tls})
-        described = _closed(INTERNAL, address, who, "set security.inter.broker.protocol=SSL", has_tls=has_tls)
+        advice = "set security.inter.broker.protocol=SSL, in the two rolling restarts that docs/tls.md describes"
+        described = _closed(INTERNAL, address, who, advice, has_tls=has_tls)
     else:
         described = _open(INTERNAL, address, ", as a node")
         described.advice = "upgrade and protect all nodes, run them as one user, and unset feature.level.max"

@@ -35,7 +35,8 @@ class ClusterSecret:
         """The secret, if the node has any. Don't read this before the data folder is open."""
         settings = self._parts.settings
         if settings.cluster_secret is not None:
-            return Secret(settings.cluster_secret.text)
+            previous = settings.previous_cluster_secret
+            return Secret(settings.cluster_secret.text, None if previous is None else Secret(previous.text))
         if settings.protection.is_on or os.path.exists(os.path.join(settings.data_dir, SECRET_NAME)):
             return GeneratedSecret(settings.data_dir, is_protected=settings.protection.is_on)
         return None

@@ -39,6 +39,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.address import Address, HostPort, is_loopback
+from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.runtime.waits import wake
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -331,6 +332,7 @@ def command_address(image: ClusterImage, node_id: int, *, is_remote: bool = Fals
 
     protocol = protocol_of_key(keys[0])
     addresses = advertised_addresses(node, [key for key in keys if protocol_of_key(key) == protocol])
+    addresses = [("localhost", address[1]) if is_wildcard(address) else address for address in addresses]
     if is_remote:
         addresses = [address for address in addresses if not is_loopback(address[0])] or addresses
 

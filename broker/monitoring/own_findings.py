@@ -52,6 +52,29 @@ def certificates(node: Subject) -> Iterator[Finding]:
         yield warning(what, "its log names the file. It keeps using the old ones until then")
 
 
+def missing_ca(node: Subject) -> Iterator[Finding]:
+    """Report client ports at which the nodes would refuse each other's new certificates."""
+    ports = node.encryption.for_clients.values()
+    if len(node.services.image.nodes) > 1 and not all(port.loaded.has_own_ca for port in ports):
+        yield warning(
+            "ssl.ca.location lacks the CA of the nodes' certificate, so a renewal can stop requests between nodes",
+            "add that CA before you renew, or replace the files on all nodes at once",
+        )
+
+
+def unfinished_changes(node: Subject) -> Iterator[Finding]:
+    """Report the settings that let nodes in the old way."""
+    for name, accepted in (
+        ("previous.cluster.secret", "the previous cluster secret"),
+        ("allow.plaintext.nodes", "nodes without TLS"),
+    ):
+        if node.services.settings.value(name):
+            yield warning(
+                f"node {node.node_id} still accepts {accepted}",
+                f"once all nodes have changed over, remove {name}, and restart them one at a time",
+            )
+
+
 def clock_jump(node: Subject) -> Iterator[Finding]:
     """Report coordinators that keep the time that they started with, although the clock has been set since."""
     started = node.services.groups.started, node.services.transactions.started
@@ -117,6 +140,8 @@ def refused_clients(node: Subject) -> Iterator[Finding]:
 
 CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     certificates,
+    missing_ca,
+    unfinished_changes,
     clock_jump,
     held_back_level,
     data_folder,

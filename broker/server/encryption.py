@@ -174,6 +174,7 @@ class Encryption:
             client_auth=client_auth or asked,
             versions=versions,
             is_for_nodes=is_for_nodes,
+            allows_plaintext=is_for_nodes and settings.allow_plaintext_nodes,
         )
 
         try:

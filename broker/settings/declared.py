@@ -171,6 +171,11 @@ class ClusterSettings:
         "from other machines: otherwise a node with logins, required certificates or ACLs generates its own secret. "
         "Set it in the environment or in a file: other users of the machine can see flags.",
     )
+    previous_cluster_secret: HiddenText | None = ours(
+        SecretText(LEAST_SECRET_CHARACTERS),
+        None,
+        "A second secret that is accepted, while cluster.secret is changed one node at a time.",
+    )
     lease_ms: int = ours(
         Integer(500, 60_000),
         3_000,
@@ -218,7 +223,8 @@ class ClusterSettings:
         Integer(0, MAX_INT32),
         0,
         "How long a node of a cluster may keep serving after SIGTERM. In that time it drains itself, and waits until "
-        "the others have a majority and enough replicas without it. 0: it stops at once.",
+        "the others have a majority and enough replicas without it. Set to 0, it stops at once. Unset, it hands its "
+        "partitions over for up to 6.5 s.",
     )
     feature_level_max: int | None = ours(
         Integer(1, MAX_INT32),
@@ -315,6 +321,11 @@ class TlsSettings:
         Choice("PLAINTEXT", "SSL", because="nodes log in to each other with cluster.secret"),
         "PLAINTEXT",
         "The protocol of internal.listen. The same on all nodes.",
+    )
+    allow_plaintext_nodes: bool = ours(
+        Boolean(),
+        False,
+        "Also talk to nodes without TLS, while security.inter.broker.protocol is changed one node at a time.",
     )
     gateway_security_protocol: str | None = ours(
         Choice(*PROTOCOLS),

@@ -30,7 +30,9 @@ ACCEPT_BACKLOG = 256
 REFUSAL_LINES_PER_S = 1
 #: Aborted connections are gone after one or two iterations of the event loop. We wait this many.
 ABORT_ITERATIONS = 10
-PLAINTEXT = Plaintext("it doesn't speak TLS: set the same security.inter.broker.protocol on all nodes")
+PLAINTEXT = Plaintext(
+    "it doesn't speak TLS: set the same security.inter.broker.protocol on all nodes, as in docs/tls.md"
+)
 
 
 class Acceptor:

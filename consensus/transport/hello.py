@@ -362,7 +362,8 @@ class AcceptorHello:
 
         # This node may have adopted another secret since it answered the hello. The dialer may have read the old secret
         # or the new secret from the file, so both are accepted.
-        keys = filter(None, (self._greeted_with, self._secret.bound_to(self._channel)))
+        accepted = filter(None, (self._secret, self._secret.previous))
+        keys = filter(None, (self._greeted_with, *(secret.bound_to(self._channel) for secret in accepted)))
         proven = (key for key in keys if key.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body))
         key = next(proven, None)
 

@@ -23,7 +23,7 @@ class Role(Enum):
 class Secret:
     """The key that all nodes of a cluster share. Its ``repr`` doesn't show it."""
 
-    __slots__ = ("_key",)
+    __slots__ = ("_key", "previous")
 
     is_required = True
     """Whether every peer must prove that it knows the secret. This is false only for some generated secrets."""
@@ -31,7 +31,9 @@ class Secret:
     """Whether a joining node requires the cluster's secret file to belong to the node's own system user."""
     path: str | None = None
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, previous: Secret | None = None) -> None:
+        self.previous = previous
+        """The secret that is still accepted while the cluster changes over to this one."""
         # an environment variable may hold any bytes, which Python hands out as surrogates
         self._key = text.encode(errors="surrogateescape")
 

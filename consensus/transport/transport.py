@@ -27,6 +27,7 @@ from walrusmq.consensus.transport.errors import (
     PortClosed,
     ResponseTimedOut,
     TransportError,
+    WrongSecret,
 )
 from walrusmq.consensus.transport.hello import NO_NODE, DialerHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
@@ -45,7 +46,7 @@ from walrusmq.runtime.resolver import resolve
 from walrusmq.runtime.system import native
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.tls.credentials import Credentials
-from walrusmq.runtime.tls.handshakes import TlsDialer
+from walrusmq.runtime.tls.handshakes import HandshakeAbandoned, TlsDialer
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -98,6 +99,7 @@ class Transport:
             credentials=credentials,
         )
         self._tls = None if credentials is None else TlsDialer(credentials)
+        self._allows_plaintext = credentials is not None and credentials.options.allows_plaintext
 
         self._links: dict[int, dict[Purpose, Link]] = {}
         self._linked: tuple[Purpose, ...] = LINKED
@@ -333,23 +335,27 @@ class Transport:
 
     async def _dial(self, address: Address, purpose: Purpose, node_id: int, connect_ms: int = 0) -> DialedConnection:
         """Connect and say hello. Raises TransportError."""
+        try:
+            return await self._dial_with(self._secret, address, purpose, node_id, connect_ms)
+        except WrongSecret:
+            if self._secret is None or self._secret.previous is None:
+                raise
+        return await self._dial_with(self._secret.previous, address, purpose, node_id, connect_ms)
+
+    async def _dial_with(
+        self, secret: Secret | None, address: Address, purpose: Purpose, node_id: int, connect_ms: int
+    ) -> DialedConnection:
         if self._is_stopping:
             raise PeerUnreachable("this node is stopping")
 
-        hello = DialerHello(self._identity, purpose, node_id, self._secret, secrets.token_bytes(NONCE_BYTES))
+        hello = DialerHello(self._identity, purpose, node_id, secret, secrets.token_bytes(NONCE_BYTES))
         connection = DialedConnection(hello, purpose, self._limits, self._times, self.counters, self._now_ms())
         self._dialed.add(connection)
         connection.lost.add_done_callback(lambda _: self._dialed.discard(connection))
 
         connect_s = (connect_ms or self._times.connect_ms) / 1000
         try:
-            if self._tls is None:
-                addresses = await resolve(address.host)
-                async with self._awake.timeout(connect_s):
-                    await dial(connection, address.host, address.port, addresses=addresses)
-            else:
-                await self._tls.connect(connection, *address, connect_s)
-
+            await self._connect(connection, address, connect_s)
             async with self._awake.timeout(self._times.handshake_ms / 1000):
                 await connection.greeted
         except BaseException as error:
@@ -364,6 +370,20 @@ class Transport:
             raise
 
         return connection
+
+    async def _connect(self, connection: DialedConnection, address: Address, connect_s: float) -> None:
+        """A refused certificate never leads to plaintext, so that it is noticed before TLS becomes mandatory."""
+        if self._tls is not None:
+            try:
+                await self._tls.connect(connection, *address, connect_s)
+                return
+            except HandshakeAbandoned:
+                if not self._allows_plaintext:
+                    raise
+
+        addresses = await resolve(address.host)
+        async with self._awake.timeout(connect_s):
+            await dial(connection, address.host, address.port, addresses=addresses)
 
     def _is_expected(self, link: Link) -> bool:
         """Whether a failing link is worth a warning. If the whole node is down, only its control link warns."""

@@ -34,6 +34,7 @@ provisioning:
 # The secret with which nodes authenticate each other. Changing it means stopping all pods at once.
 clusterSecret:
   existingSecret: "" # has the key cluster-secret. Empty: it is generated
+  previousSecret: "" # while you change existingSecret: the name of the Secret that was used before
 
 # Logins with SCRAM or PLAIN. The chart creates the first user, and its hooks log in as that user.
 auth:
@@ -45,6 +46,8 @@ auth:
 tls:
   enabled: false
   existingSecret: "" # has the keys tls.crt, tls.key and ca.crt. Empty: a CA and a certificate are generated
+  betweenNodes: false # TLS between nodes, even if enabled is false
+  allowPlaintextNodes: false # while you turn TLS between nodes on or off
   extraHosts: [] # further names or IP addresses for the generated certificate
 
 schemaRegistry:

@@ -31,6 +31,8 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
+from walrusmq.runtime.tls.handshakes import TlsDialer
 
 ONE_PORT = {"listeners": "SSL://127.0.0.1:0"}
 BETWEEN_NODES = {"security_inter_broker_protocol": "SSL", "cluster_secret": "sixteen letters or more"}
@@ -323,3 +325,20 @@ async def test_a_gateway_asks_for_a_certificate_if_the_listener_that_it_follows_
     for choice in ({"listener.name.gateway.ssl.client.auth": "none"}, {"gateway.security.protocol": protocol}):
         async with running_node(tmp_path / "data", **given | choice) as node:
             assert await gets_in(node)
+
+
+async def test_without_a_ca_a_node_trusts_a_renewed_certificate_but_no_other_key(tmp_path, made):
+    dialer = TlsDialer(Credentials(TlsOptions(str(made.node.certificate), str(made.node.key))))
+    before = made.node.certificate.read_bytes()
+    make_certificates(tmp_path / "tls", renew=True)
+    assert made.node.certificate.read_bytes() != before
+
+    class HangUp(asyncio.Protocol):
+        def connection_made(self, transport):
+            transport.abort()
+
+    async with running_node(tmp_path / "renewed", **ONE_PORT, **files(made.node)) as node:
+        await dialer.connect(HangUp(), *node.addresses["SSL"])
+    async with running_node(tmp_path / "other", **ONE_PORT, **files(issue(made, "other"))) as node:
+        with pytest.raises(OSError, match="it has another key"):
+            await dialer.connect(HangUp(), *node.addresses["SSL"])

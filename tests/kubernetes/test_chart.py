@@ -216,3 +216,19 @@ def test_a_pod_identity_on_azure_needs_no_secret() -> None:
     settings = Settings.load(environ=objects["ConfigMap", "walrusmq"]["data"])
     assert (settings.remote_storage_access_key.text, settings.remote_storage_secret_key) == ("shopdata", None)
     assert "REMOTE_STORAGE" not in repr(objects["StatefulSet", "walrusmq"])
+
+
+def test_the_secret_and_tls_between_nodes_can_change_without_touching_the_clients() -> None:
+    tls = {"betweenNodes": True, "allowPlaintextNodes": True}
+    objects = render(IMAGE | {"tls": tls, "clusterSecret": {"existingSecret": "new", "previousSecret": "old"}})
+    settings = Settings.load(environ=objects["ConfigMap", "walrusmq"]["data"])
+    assert (settings.security_inter_broker_protocol, settings.allow_plaintext_nodes) == ("SSL", True)
+    assert settings.gateway_protocol == settings.http_security_protocol == "PLAINTEXT"
+
+    pods = objects["StatefulSet", "walrusmq"]
+    (container,) = pods["spec"]["template"]["spec"]["containers"]
+    sources = {each["name"]: each.get("valueFrom") for each in container["env"]}
+    assert sources["WALRUS_PREVIOUS_CLUSTER_SECRET"]["secretKeyRef"]["name"] == "old"
+    assert {"name": "tls", "mountPath": "/tls"} in container["volumeMounts"]
+    assert ("Secret", "walrusmq-tls") in objects
+    assert pods["metadata"]["annotations"]["walrusmq/tls"] == "optional"

@@ -153,7 +153,7 @@ def test_the_advice_in_each_refusal_works(release: Release) -> None:
 
 
 @pytest.mark.soak
-def test_the_cluster_secret_changes_only_for_all_pods_at_once(release: Release) -> None:
+def test_without_the_previous_one_the_cluster_secret_changes_only_for_all_pods_at_once(release: Release) -> None:
     install(release)
     release.walrusmq("produce", "kept", "hello")
     for name, value in (("same", secret(release, "walrusmq")["cluster-secret"]), ("other", "x" * 32)):

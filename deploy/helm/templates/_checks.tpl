@@ -4,7 +4,7 @@
 {{- fail "image.tag is a number, so Helm can't tell 1.0 from 1. Put the tag in quotes, or use --set-string." }}
 {{- end }}
 {{- $known := .Files.Lines "files/settings.txt" }}
-{{- $managed := list "data.dir" "log.dir" "log.dirs" "node.id" "broker.id" "join" "join.or.found" "cluster.secret" "listen" "advertised.listener" "internal.listen" "http.listen" "health.listen" "gateway.listen" "drain.on.stop.ms" }}
+{{- $managed := list "data.dir" "log.dir" "log.dirs" "node.id" "broker.id" "join" "join.or.found" "cluster.secret" "previous.cluster.secret" "allow.plaintext.nodes" "listen" "advertised.listener" "internal.listen" "http.listen" "health.listen" "gateway.listen" "drain.on.stop.ms" }}
 {{- range $key, $_ := .Values.config }}
 {{- $name := regexReplaceAll "[_-]" $key "." }}
 {{- if has $name $managed }}
@@ -48,8 +48,9 @@
 {{- end }}
 {{- $staying := min .spec.replicas $.Values.replicaCount | int }}
 {{- if eq $.Values.updateStrategy.type "RollingUpdate" }}
-{{- if and (has "walrusmq/tls" $changed) (gt (int $.Values.replicaCount) 1) }}
-{{- fail "Pods with and without TLS can't talk to each other, so tls.enabled can't change one pod at a time. Upgrade with --set updateStrategy.type=OnDelete, and delete all pods at once." }}
+{{- $isOptional := has "optional" (list (get $before "walrusmq/tls") (get $now "walrusmq/tls")) }}
+{{- if and (has "walrusmq/tls" $changed) (not $isOptional) (gt (int $.Values.replicaCount) 1) }}
+{{- fail "Pods with and without TLS can't talk to each other. First upgrade with TLS on and tls.allowPlaintextNodes=true. Or upgrade with --set updateStrategy.type=OnDelete, and delete all pods at once." }}
 {{- end }}
 {{- if gt (int $.Values.replicaCount) 1 }}{{ include "walrusmq.checkClusterSecret" (list $ .) }}{{ end }}
 {{- if has "walrusmq/pods" $changed }}
@@ -73,7 +74,7 @@
 {{- end }}
 
 {{/*
-Refuses to switch to a Secret with another cluster secret, or to generate a deleted Secret again.
+Refuses to switch to a Secret with another cluster secret without previousSecret, or to generate a deleted Secret again.
 Takes the root context and the running StatefulSet.
 */}}
 {{- define "walrusmq.checkClusterSecret" -}}
@@ -84,8 +85,9 @@ Takes the root context and the running StatefulSet.
 {{- if and (eq .name "WALRUS_CLUSTER_SECRET") $oldName (ne $oldName ($root.Values.clusterSecret.existingSecret | default "")) }}
 {{- $old := lookup "v1" "Secret" $root.Release.Namespace $oldName | dig "data" "cluster-secret" "" }}
 {{- $new := lookup "v1" "Secret" $root.Release.Namespace $newName | dig "data" "cluster-secret" "" }}
-{{- if or (not $old) (ne $old $new) }}
-{{- fail (printf "This upgrade would change the cluster secret, and pods with different secrets can't talk to each other. To keep the secret, copy a pod's WALRUS_CLUSTER_SECRET to the key cluster-secret of the Secret %s, and set clusterSecret.existingSecret to that name. To change the secret, upgrade with --set updateStrategy.type=OnDelete, and delete all pods at once." (empty $old | ternary $oldName $newName)) }}
+{{- $isKept := eq $oldName ($root.Values.clusterSecret.previousSecret | default "") }}
+{{- if or (not $old) (and (ne $old $new) (not $isKept)) }}
+{{- fail (printf "This upgrade would change the cluster secret, and pods with different secrets can't talk to each other. To keep the secret, copy a pod's WALRUS_CLUSTER_SECRET to the key cluster-secret of the Secret %s, and set clusterSecret.existingSecret to that name. To change the secret, also set clusterSecret.previousSecret=%s. Or upgrade with --set updateStrategy.type=OnDelete, and delete all pods at once." (empty $old | ternary $oldName $newName) $oldName) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -94,6 +96,6 @@ Takes the root context and the running StatefulSet.
 {{/* Annotations of the StatefulSet, from which the next upgrade learns what it changes. */}}
 {{- define "walrusmq.fingerprints" -}}
 walrusmq/pods: {{ print (include "walrusmq.brokerPod" . | fromYaml | toJson) .Values.updateStrategy.type | sha256sum | quote }}
-walrusmq/tls: {{ quote .Values.tls.enabled }}
+walrusmq/tls: {{ if not (include "walrusmq.hasNodeTls" .) }}"false"{{ else if .Values.tls.allowPlaintextNodes }}optional{{ else }}"true"{{ end }}
 walrusmq/volumes: {{ toJson .Values.persistence | quote }}
 {{- end }}

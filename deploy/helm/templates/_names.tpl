@@ -59,6 +59,11 @@ metadata:
 {{ .Values.auth.existingSecret | default (print (include "walrusmq.fullname" .) "-auth") }}
 {{- end }}
 
+{{/* Not empty if the nodes use TLS between them. */}}
+{{- define "walrusmq.hasNodeTls" -}}
+{{ if or .Values.tls.enabled .Values.tls.betweenNodes }}true{{ end }}
+{{- end }}
+
 {{- define "walrusmq.tlsSecret" -}}
 {{ .Values.tls.existingSecret | default (print (include "walrusmq.fullname" .) "-tls") }}
 {{- end }}

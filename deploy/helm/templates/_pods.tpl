@@ -146,15 +146,15 @@ spec:
         {{- toYaml .Values.resources | nindent 8 }}
       volumeMounts:
         - {name: data, mountPath: /data}
-        {{- if .Values.tls.enabled }}
+        {{- if include "walrusmq.hasNodeTls" . }}
         - {name: tls, mountPath: /tls}
         {{- end }}
         {{- range .Values.extraVolumeMounts }}
         - {{ toJson . }}
         {{- end }}
-  {{- if or .Values.tls.enabled .Values.extraVolumes }}
+  {{- if or (include "walrusmq.hasNodeTls" .) .Values.extraVolumes }}
   volumes:
-    {{- if .Values.tls.enabled }}
+    {{- if include "walrusmq.hasNodeTls" . }}
     - name: tls
       secret:
         secretName: {{ include "walrusmq.tlsSecret" . | quote }}

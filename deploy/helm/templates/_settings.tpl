@@ -8,7 +8,11 @@
 {{- $_ := set $settings "first.user" .Values.auth.username }}
 {{- end }}
 {{- if .Values.tls.enabled }}
-{{- $_ := merge $settings (dict "security.inter.broker.protocol" "SSL" "http.security.protocol" "SSL") }}
+{{- $_ := set $settings "http.security.protocol" "SSL" }}
+{{- end }}
+{{- if include "walrusmq.hasNodeTls" . }}
+{{- $_ := set $settings "security.inter.broker.protocol" "SSL" }}
+{{- if .Values.tls.allowPlaintextNodes }}{{ $_ = set $settings "allow.plaintext.nodes" true }}{{ end }}
 {{- $_ = merge $settings (dict "ssl.certificate.location" "/tls/tls.crt" "ssl.key.location" "/tls/tls.key" "ssl.ca.location" "/tls/ca.crt") }}
 {{- end }}
 {{- if .Values.schemaRegistry.enabled }}
@@ -66,6 +70,10 @@
   value: {{ sub .Values.terminationGracePeriodSeconds 15 }}s
 - name: WALRUS_CLUSTER_SECRET
   valueFrom: {secretKeyRef: {name: {{ include "walrusmq.clusterSecret" . | quote }}, key: cluster-secret}}
+{{- with .Values.clusterSecret.previousSecret }}
+- name: WALRUS_PREVIOUS_CLUSTER_SECRET
+  valueFrom: {secretKeyRef: {name: {{ quote . }}, key: cluster-secret}}
+{{- end }}
 - name: WALRUS_BOOTSTRAP # for commands in the pod
   value: {{ .Values.tls.enabled | ternary "$(POD_NAME)-broker.$(POD_NAMESPACE).svc" "127.0.0.1" }}:9092
 {{- if .Values.auth.enabled }}

@@ -19,7 +19,7 @@ kind: Secret
 data:
   password: {{ lookup "v1" "Secret" $namespace (print $name "-auth") | dig "data" "password" (randAlphaNum 32 | b64enc) | quote }}
 {{- end }}
-{{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
+{{- if and (include "walrusmq.hasNodeTls" .) (not .Values.tls.existingSecret) }}
 {{- $hosts := list $name (printf "%s.%s" $name $namespace) (printf "*.%s.svc" $namespace) (printf "*.%s.svc.%s" $namespace .Values.clusterDomain) (printf "*.%s-nodes.%s.svc" $name $namespace) }}
 {{- $hosts = concat $hosts (list "localhost" "127.0.0.1" .Values.externalAccess.host) .Values.tls.extraHosts | compact | uniq }}
 {{- $stored := lookup "v1" "Secret" $namespace (print $name "-tls") }}

@@ -8,7 +8,7 @@ from simulation.events import US_PER_MS, US_PER_S
 from simulation.violations import Violation
 
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverSegment
+from walrusmq.broker.metadata.commands import DropFollowers, EndSession, RegisterNode, RolloverSegment
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def pause_together(world: BrokerWorld, count: int) -> None:
     def collect(change: MetadataChange) -> None:
         command = change.command
         is_lost = isinstance(command, RolloverSegment) and command.reason in VERDICTS
-        if is_lost or isinstance(command, EndSession | RegisterNode):
+        if is_lost or isinstance(command, DropFollowers | EndSession | RegisterNode):
             verdicts.append(command)
 
     term = world.machines[0].node.log.term

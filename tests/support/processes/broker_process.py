@@ -108,6 +108,8 @@ class BrokerProcess:
             "http.listen": self._addresses["http_listen"],
             **self.settings,
         }
+        if settings["listen"] is None:
+            del settings["listen"]
         by_flag = {"--" + name.replace(".", "-").replace("_", "-"): str(value) for name, value in settings.items()}
         flags = itertools.chain.from_iterable(by_flag.items())
         arguments = ["serve", *flags, "--ready-file", str(self._ready_file)]

@@ -71,7 +71,9 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
         "recovered": lost is not None,
     }
     if lost is None:
-        show_result(as_json, result, "To continue without nodes that are permanently lost, name them: --lost 2,3")
+        others = ",".join(map(str, sorted({*member.members.voters, *member.members.learners} - {member.node_id})))
+        advice = f"To continue without nodes that are permanently lost, name them: --lost {others}"
+        show_result(as_json, result, advice if others else "It is the cluster's only node, so it needs no recovery.")
         return 0
 
     loss = member.without(lost)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 from pathlib import Path
 
 import click
@@ -10,7 +11,9 @@ import click
 from walrusmq.certificates import DEFAULT_DAYS, MAX_DAYS, CertificateError, Certificates, make_certificates
 from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
 from walrusmq.cli.parsing.paths import ExpandedPath
+from walrusmq.runtime.address import Address
 from walrusmq.runtime.shell_commands import UnsafeWord, command_line
+from walrusmq.runtime.tls.certificate import host_names
 
 
 @command("certificates")
@@ -66,10 +69,17 @@ def _as_json(made: Certificates) -> dict[str, object]:
     }
 
 
+def _covered_host(made: Certificates) -> str:
+    """A host that clients will find in the node's certificate."""
+    pem, end, _ = made.node.certificate.read_text().partition(ssl.PEM_FOOTER)
+    hosts = host_names(ssl.PEM_cert_to_DER_cert(pem[pem.index(ssl.PEM_HEADER) :] + end))
+    return "localhost" if "localhost" in hosts or not hosts else hosts[0].replace("*", "node")
+
+
 def _serve_line(made: Certificates) -> str:
     flags = [word for name, path in made.settings().items() for word in (f"--{name.replace('.', '-')}", Path(path))]
     try:
-        return command_line("serve", options=["--listeners", "SSL://localhost:9092", *flags])
+        return command_line("serve", options=["--listeners", f"SSL://{Address(_covered_host(made), 9092)}", *flags])
     except UnsafeWord:
         return "walrusmq serve, and the paths that --json prints (they can't be written safely for a shell)"
 

@@ -58,6 +58,15 @@ def read_certificate(der: bytes) -> Certificate:
         raise ValueError("it can't be read as a certificate") from None
 
 
+def public_key(der: bytes) -> bytes:
+    """A certificate's public key with its algorithm, in DER. Raises ValueError."""
+    try:
+        _serial, _algorithm, _issuer, _validity, _subject, key, *_ = _fields(der)
+    except (IndexError, ValueError):
+        raise ValueError("it can't be read as a certificate") from None
+    return key.whole
+
+
 def host_names(der: bytes) -> list[str]:
     """The names and IP addresses that a certificate is for. Raises ValueError."""
     try:

@@ -63,6 +63,9 @@ class Owner(Protocol):
     def established(self, connection: TlsConnection) -> asyncio.BaseProtocol | None:
         """The handshake is done. Returns the protocol that takes over, or None to close the connection."""
 
+    def without_tls(self, connection: TlsConnection) -> asyncio.BaseProtocol | None:
+        """The peer doesn't speak TLS. Returns the protocol that takes the socket over, or None if that is a failure."""
+
     def failed(self, connection: TlsConnection, error: OSError) -> bytes:
         """The handshake has failed. Returns what to tell a peer that doesn't speak TLS."""
 
@@ -167,11 +170,28 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
             self._fail(OSError(f"the handshake has more than {MAX_HANDSHAKE_BYTES} bytes"))
             self.abort()
         elif is_first and received[0] not in (_HANDSHAKE_RECORD, _ALERT_RECORD):
-            self._fail(NotTls(bytes(received[:8])))
+            self._continue_without_tls(received)
         elif not self.has_failed:
             self._incoming.write(received)
             self._socket.pause_reading()
             self._owner.schedule(self, self._shake_hands)
+
+    def _continue_without_tls(self, received: memoryview) -> None:
+        plain = self._owner.without_tls(self)
+        if plain is None:
+            self._fail(NotTls(bytes(received[:8])))
+            return
+
+        protocol = plain if isinstance(plain, asyncio.BufferedProtocol) else _Unbuffered(plain)
+        self._socket.set_protocol(protocol)
+        protocol.connection_made(self._socket)
+
+        buffer = cast(memoryview, protocol.get_buffer(-1))
+        if len(received) > len(buffer):  # far more than any greeting
+            self._socket.abort()
+            return
+        buffer[: len(received)] = received
+        protocol.buffer_updated(len(received))
 
     def _shake_hands(self) -> None:
         if self._socket.is_closing():

@@ -54,6 +54,8 @@ class TlsOptions:
     versions: tuple[str, ...] = ("TLSv1.2", "TLSv1.3")
     is_for_nodes: bool = False
     """Whether the port is for connections between nodes, which verify each other's certificates."""
+    allows_plaintext: bool = False
+    """Whether a peer may go without TLS, while a cluster is switched over."""
     ca_password: str | None = field(default=None, repr=False)
 
     @property
@@ -88,6 +90,8 @@ class Loaded(NamedTuple):
     """Each file's expiry time: the earliest in the certificate's chain, and the latest among the CAs."""
     fingerprint: bytes
     contents: _Contents
+    has_own_ca: bool
+    """Whether the trusted CAs include an issuer of the node's certificate."""
 
 
 class Credentials:
@@ -141,7 +145,10 @@ def load(options: TlsOptions) -> Loaded:
 
     if fingerprint(options) != _fingerprint(contents):  # OpenSSL has read the files a second time
         raise BadCredentials(f"the files of {CERTIFICATE} and {KEY} have changed while they were read")
-    return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents))
+
+    issuer_names = {link.issuer for link in chain.values()}
+    has_own_ca = any(authority.subject in issuer_names for authority in trusted.values())
+    return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents), has_own_ca)
 
 
 def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
@@ -177,6 +184,8 @@ def _contexts(
     accepting.num_tickets = 0
     dialing = _context(ssl.PROTOCOL_TLS_CLIENT, options, with_own, identity)
     dialing.check_hostname = False
+    if options.ca is None:
+        dialing.verify_mode = ssl.CERT_NONE  # `TlsDialer` requires the node's own key instead, which a renewal keeps
     return accepting, dialing
 
 

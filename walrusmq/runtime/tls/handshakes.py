@@ -15,7 +15,7 @@ from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.dialing import dial
 from walrusmq.runtime.resolver import resolve
 from walrusmq.runtime.sockets import has_hung_up
-from walrusmq.runtime.tls.certificate import read_certificate
+from walrusmq.runtime.tls.certificate import public_key, read_certificate
 from walrusmq.runtime.tls.connection import RECEIVE_BYTES, NotTls, TlsConnection
 from walrusmq.runtime.tls.credentials import Credentials
 
@@ -59,6 +59,10 @@ def in_words(error: Exception) -> str:
     if reason:
         return _REASONS.get(reason) or f"TLS has failed: {reason.lower().replace('_', ' ')}"
     return str(error)
+
+
+class HandshakeAbandoned(OSError):
+    """The peer has closed the connection without a TLS alert, as a port without TLS does."""
 
 
 class Plaintext(NamedTuple):
@@ -276,6 +280,11 @@ class TlsAcceptor:
             self._refused(handshake.peer, f"its certificate isn't accepted: {error}")
             return None
 
+    def without_tls(self, connection: TlsConnection) -> asyncio.BaseProtocol | None:
+        if not self._credentials.options.allows_plaintext or self._forget(connection) is None:
+            return None
+        return self._new_protocol()
+
     def failed(self, connection: TlsConnection, error: OSError) -> bytes:
         why = self._plaintext.advice if isinstance(error, NotTls) else in_words(error)
         if why is not None and connection in self._handshakes:
@@ -307,7 +316,10 @@ class TlsAcceptor:
 
 
 class TlsDialer:
-    """Opens connections to other nodes. Their certificates must be trusted, but needn't name the address."""
+    """Opens connections to other nodes. Their certificates must be trusted, but needn't name the address.
+
+    Without a CA, a certificate is trusted if it has this node's own key. The handshake proves that the peer holds it.
+    """
 
     def __init__(self, credentials: Credentials) -> None:
         self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
@@ -352,17 +364,33 @@ class TlsDialer:
         protocol, done = self._waiting.get(connection, (None, None))
         if done is None or done.done():
             return None
+        if self._credentials.options.ca is None and not self._has_own_key(connection):
+            why = "its certificate isn't accepted: it has another key than this node's, and there is no ssl.ca.location"
+            self._give_up(connection, OSError(why))
+            return None
+
         done.set_result(None)
         return protocol
 
+    def _has_own_key(self, connection: TlsConnection) -> bool:
+        own_key = public_key(self._credentials.loaded.own_certificate)
+        try:
+            return public_key(connection.session.getpeercert(True) or b"") == own_key
+        except ValueError:
+            return False
+
+    def without_tls(self, connection: TlsConnection) -> None:
+        """A dialer always needs TLS."""
+
     def failed(self, connection: TlsConnection, error: OSError) -> bytes:
-        self._give_up(connection, in_words(error))
+        self._give_up(connection, OSError(in_words(error)))
         return b""
 
     def abandoned(self, connection: TlsConnection) -> None:
-        self._give_up(connection, "it has closed the connection during the TLS handshake: does that port use TLS?")
+        why = "it has closed the connection during the TLS handshake: does that port use TLS?"
+        self._give_up(connection, HandshakeAbandoned(why))
 
-    def _give_up(self, connection: TlsConnection, why: str) -> None:
+    def _give_up(self, connection: TlsConnection, error: OSError) -> None:
         _, done = self._waiting.get(connection, (None, None))
         if done is not None and not done.done():
-            done.set_exception(OSError(why))
+            done.set_exception(error)
