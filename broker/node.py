@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins, port_security
 from walrusmq.broker.assembly.client_ports import ClientPorts
+from walrusmq.broker.assembly.cluster_settings import SettingsLog, adopt_settings
 from walrusmq.broker.assembly.components import build_object_store, build_parts, build_services, build_store
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.assembly.schema_registry import SchemaRegistry
@@ -116,6 +117,7 @@ class Node:
         self.partitions = partitions = PartitionServices(parts, store, cluster, failovers.is_under_way)
         self.object_store = build_object_store(parts, store, partitions, bucket)
         self._startup = Startup(parts, self.files, store, run, cluster, partitions, opened)
+        self._settings_log = SettingsLog(parts)
 
         deadlines = self._deadline_timer.deadlines
         authorizer = new_authorizer(parts.settings, parts.image, parts.metrics, parts.clock)
@@ -216,6 +218,8 @@ class Node:
 
         await self._bind_ports()
         await startup.register({port.key: port.address for port in self.listener.ports})
+        self.apply_changed_settings()  # before anything can delete: the cluster's values now count this node
+        self._settings_log.start()
         await startup.create_users_and_topics()
 
         await self._open_partitions(verdict)
@@ -432,8 +436,8 @@ class Node:
 
     def apply_changed_settings(self) -> None:
         """Apply the cluster-wide and per-node settings from the image."""
-        configs = self.image.node_configs
-        self.settings.change(configs.get(ALL_NODES, {}), configs.get(str(self.node_id), {}))
+        adopt_settings(self.settings, self.image, self.node_id)
+        self._settings_log.update()
         self._ports.follow_settings()
         if self.services.logins is not None:
             self.services.logins.rules = logins.login_rules(self.settings)

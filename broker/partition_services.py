@@ -16,6 +16,7 @@ from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks
 from walrusmq.broker.partitions.batch_forwarder import BatchForwarder, IsFailingOver
+from walrusmq.broker.partitions.deletion_log import DeletionLog
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.broker.partitions.leases import Leases
@@ -92,7 +93,10 @@ class PartitionServices:
             failover=lambda: self.replication().failover,
         )
 
-        self.retention = Retention(parts.clock, parts.proposer, self.led, self.rollovers, parts.metrics, parts.slicer)
+        deletions = DeletionLog(parts.image, parts.settings)
+        self.retention = Retention(
+            parts.clock, parts.proposer, self.led, self.rollovers, parts.metrics, parts.slicer, deletions
+        )
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(
             parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.repair().changes.move(move)

@@ -17,6 +17,7 @@ from walrusmq import cli
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.settings import SETTINGS
 from walrusmq.broker.settings.node_settings import SECTIONS
+from walrusmq.broker.settings.scopes import Scope
 from walrusmq.broker.settings.sources import Setting, TopicConfig
 from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS, TOPIC_CONFIGS
 from walrusmq.broker.settings.value_types import Fixed
@@ -28,6 +29,7 @@ from walrusmq.protocol.messages import API_BY_KEY
 
 DOCS = Path(__file__).parent
 BLOCK = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
+SCOPE_MARKS = {Scope.NODE: "", Scope.CLUSTER: "ᶜ", Scope.DATA: "ᴰ", Scope.CAPABILITY: "ᴬ"}
 GROUP_BOUND = re.compile(r"The (lowest|highest) value of the group config")
 #: The allowed values that the settings page leaves out. A wrong value gets an error that names them.
 OBVIOUS_VALUES = re.compile(
@@ -91,7 +93,12 @@ def topic_configs() -> str:
 
     def row(config: TopicConfig) -> tuple[str, ...]:
         node = SETTINGS[config.node_config]
-        return f"`{config.name}`", f"`{node.name}`", default(node), meaning(config.documentation, config)
+        return (
+            f"`{config.name}`",
+            f"`{node.name}`{SCOPE_MARKS[node.scope]}",
+            default(node),
+            meaning(config.documentation, config),
+        )
 
     return table(("topic setting", "node setting", "default", "meaning"), map(row, TOPIC_CONFIGS.values()))
 
@@ -128,7 +135,7 @@ def settings() -> str:
     def rows(section: Iterable[Setting]) -> Iterator[tuple[str, ...]]:
         for setting in section:
             if setting.name not in listed and not GROUP_BOUND.match(setting.meaning):
-                marks = "ᴷ" * setting.is_kafkas + "ᴿ" * setting.is_changeable
+                marks = "ᴷ" * setting.is_kafkas + "ᴿ" * setting.is_changeable + SCOPE_MARKS[setting.scope]
                 yield f"`{setting.name}`{marks}", default(setting), meaning(setting.meaning, setting)
 
     header = ("setting", "default", "meaning")
@@ -138,7 +145,7 @@ def settings() -> str:
 def group_bounds() -> str:
     """The settings that bound the configs of groups, with their defaults."""
     bounds = (setting for _, setting in sorted(SETTINGS.items()) if GROUP_BOUND.match(setting.meaning))
-    return ", ".join(f"`{setting.name}` ({default(setting)})" for setting in bounds) + "\n"
+    return ", ".join(f"`{setting.name}`{SCOPE_MARKS[setting.scope]} ({default(setting)})" for setting in bounds) + "\n"
 
 
 def metrics(of: Iterable[Metric] = CATALOGUE) -> str:

@@ -259,6 +259,12 @@ DISK_SICK = Metric(
 DISK_SYNC = Metric(
     "walrus_disk_sync_seconds", Kind.GAUGE, "The median duration of the disk's last eight syncs. From 0.25 it is slow."
 )
+NODES_DIFFER = Metric(
+    "walrus_nodes_differ",
+    Kind.GAUGE,
+    "Whether the nodes differ in a capability, such as a listener: 1 or 0.",
+    ("capability",),
+)
 OUTVOTED = Metric(
     "walrus_outvoted",
     Kind.GAUGE,

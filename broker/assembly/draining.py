@@ -21,7 +21,7 @@ from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Repli
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.members import DRAINING, is_draining, min_insync, possible_replicas
+from walrusmq.broker.metadata.members import DRAINING, is_draining, is_told_to_drain, min_insync, possible_replicas
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
@@ -122,7 +122,7 @@ class Drain:
 
     async def drain(self, limit_s: float) -> None:
         """Return when the cluster can do without the node, when waiting has become pointless, or after the limit."""
-        if not is_draining(self._image, self._node_id):
+        if not is_told_to_drain(self._image, self._node_id):
             self._note_draining_nodes()
 
         self._image.subscribe(self._follow)
@@ -227,7 +227,7 @@ class Drain:
         self._note_draining_nodes()
 
     def _note_draining_nodes(self) -> None:
-        draining = {node_id for node_id in self._image.nodes if is_draining(self._image, node_id)}
+        draining = {node_id for node_id in self._image.nodes if is_told_to_drain(self._image, node_id)}
         self._ahead = self._ahead & draining if self._node_id in draining else draining
 
     async def _wait_until_out_of_service(self) -> None:
@@ -286,7 +286,7 @@ class Drain:
         command = SetConfigs(resource_type=ResourceType.BROKER, name=str(self._node_id), configs=[mark])
         await propose_with_retries(
             self._parts.proposer.propose,
-            lambda: None if is_draining(self._image, self._node_id) else command,
+            lambda: None if is_told_to_drain(self._image, self._node_id) else command,
             pause_s=CHECK_EVERY_S,
             on_retry=lambda error: logger.debug("the drain isn't recorded yet, retrying: %s", error),
         )

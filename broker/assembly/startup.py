@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins
 from walrusmq.broker.cluster.founding import listening_time_s
+from walrusmq.broker.cluster.late_profile import LateProfile
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
 from walrusmq.broker.cluster.outvoted import OutvotedFlag, set_aside_if_outvoted
 from walrusmq.broker.cluster.registration import end_draining
@@ -157,6 +158,10 @@ class Startup:
         feature_levels = FeatureLevels(self._parts.image, self._parts.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
+
+        late_profile = LateProfile(self._parts, self._cluster.registration.profile)
+        await late_profile.start()
+        self._opened.push_async_callback(late_profile.stop)
 
     async def create_users_and_topics(self) -> None:
         """Create the users and topics that the settings ask for.

@@ -9,13 +9,16 @@ from itertools import count
 from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
 from walrusmq.broker.cluster.replacement import nodes_with_same_address, predecessor
 from walrusmq.broker.data_folder import FORMAT_VERSION
+from walrusmq.broker.metadata.capabilities import check_protections
 from walrusmq.broker.metadata.proposer import propose_with_retries
+from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.placement.voters import next_change, voting_layout
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.sockets import is_wildcard
@@ -66,7 +69,7 @@ class Joins:
 
         if log.leader == NOBODY:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, f"it knows no controller. {NEEDS_MAJORITY}")
-        if not log.core.may_serve:
+        if not log.core.may_serve or (request.cluster_id is None and self._awaits_own_profile()):
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
 
         running = self._running()
@@ -113,6 +116,13 @@ class Joins:
             response.replaced_incarnation = replaced.incarnation
         return response
 
+    def _awaits_own_profile(self) -> bool:
+        """Whether the cluster is about to record its settings. A new node must not come before the founder."""
+        own = self._image.nodes.get(self._me.node_id)
+        if own is None:
+            return not self._image.nodes
+        return own.profile is None and self._image.common_feature_level >= Feature.CLUSTER_SETTINGS.level
+
     def _running(self) -> set[int]:
         """This node, and the live nodes that it has heard from within an election time."""
         core = self._proposer.log.core
@@ -156,6 +166,11 @@ class Joins:
                 ErrorCode.DUPLICATE_BROKER_REGISTRATION,
                 f"node id {request.node_id} {whose}: choose another node.id, or leave it out",
             )
+
+        try:
+            check_protections(self._image, request.absent_protections)
+        except ProtectionMissing as error:
+            return error.code, str(error)
         return None
 
     def _is_taken(self, request: JoinClusterRequest) -> bool:

@@ -55,6 +55,7 @@ FINAL = (
     ErrorCode.DUPLICATE_BROKER_REGISTRATION,
     ErrorCode.BROKER_ID_NOT_REGISTERED,
     ErrorCode.UNSUPPORTED_VERSION,
+    ErrorCode.INVALID_CONFIG,
 )
 FINAL_HELLOS = (WrongSecret, SecretNeeded, NoCommonVersion)
 

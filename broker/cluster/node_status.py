@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import walrusmq
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.stepping_aside import Fault
-from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.members import is_told_to_drain
 from walrusmq.broker.node_parts import BalanceProgress, NodeParts
 from walrusmq.consensus.raft.configuration import QuorumMember
 from walrusmq.consensus.raft.types import NOBODY
@@ -231,7 +231,7 @@ class NodeStatus:
         state = self._state(node_id)
         if state is State.LIVE and info is None and node_id not in heard:
             state = State.SILENT
-        elif state is State.LIVE and is_draining(self._image, node_id):
+        elif state is State.LIVE and is_told_to_drain(self._image, node_id):
             state = State.DRAINING
 
         details = NodeDetails(node_id=node_id, state=state.value, session_age_ms=heard.get(node_id, -1))

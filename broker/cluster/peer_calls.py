@@ -18,6 +18,7 @@ from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.settings.profile import absent_protections
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
@@ -263,6 +264,7 @@ class Peers:
             feature_level=highest_level(self._settings.feature_level_max),
             advertised_host=advertised_host,
             advertised_port=advertised_port,
+            absent_protections=absent_protections(self._settings) if cluster_id is None else [],
         )
 
     def received(self, node_id: int, message: Message) -> None:

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable
 
 import walrusmq
-from walrusmq.broker.cluster.errors import FeatureLevelTooLow
+from walrusmq.broker.cluster.errors import FeatureLevelTooLow, JoinRefused
 from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import NodeIdentity
@@ -32,8 +32,10 @@ from walrusmq.broker.metadata.image import ClusterImage, FeatureLevelRefused, No
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address, protocol_of_key, with_protocol
+from walrusmq.broker.settings.profile import profile_of
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
@@ -67,6 +69,9 @@ class Registration:
         self.listen_addresses: dict[str, HostPort] = {}
         """Where this node serves clients, by the key of each listener. The main one is first."""
 
+        self.profile = profile_of(parts.settings)
+        """What the node tells the cluster about its settings."""
+
         self._run = run
         self._reports: list[asyncio.Future[None]] = []
         """The callers of `report_loss` that wait for a registration, oldest first."""
@@ -94,7 +99,7 @@ class Registration:
 
         Retries while there is no controller.
 
-        Raises RemovedFromCluster, FeatureLevelTooLow.
+        Raises RemovedFromCluster, FeatureLevelTooLow, JoinRefused.
         """
         self._is_registering = True
         try:
@@ -127,6 +132,8 @@ class Registration:
                     break
             except FeatureLevelRefused as error:
                 raise FeatureLevelTooLow(self._settings.feature_level_max, self._image.feature_level) from error
+            except ProtectionMissing as error:
+                raise JoinRefused(str(error)) from error
             except NodeRemoved:
                 # the others may still need its vote, so wait until a controller confirms the removal
                 await self._lifecycle.unless_failed(asyncio.get_running_loop().create_future())
@@ -278,6 +285,7 @@ class Registration:
             loss=self._run.loss,
             lost_segments=list(self._run.lost_segments),
             highest_feature_level=highest_level(self._settings.feature_level_max),
+            profile=self.profile if self._known_at is None else None,
         )
 
 

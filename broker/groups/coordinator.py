@@ -28,7 +28,7 @@ from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic
+from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, SetConfigs
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
@@ -74,15 +74,8 @@ class GroupCoordinator:
         self._slicer = parts.slicer
 
         self.history = Rebalances(self.now_ms)
-        self._limits = GroupLimits(
-            min_session_ms=settings.group_min_session_timeout_ms,
-            max_session_ms=settings.group_max_session_timeout_ms,
-            initial_delay_ms=settings.group_initial_rebalance_delay_ms,
-            max_size=settings.group_max_size,
-            max_record_bytes=settings.message_max_bytes,
-            memory=GroupsMemory(settings.max_groups_bytes),
-            report=self.history.record,
-        )
+        self._limits = GroupLimits(memory=GroupsMemory(settings.max_groups_bytes), report=self.history.record)
+        self._read_limits()
 
         self.rules = ConsumerRules(
             parts.image,
@@ -325,8 +318,20 @@ class GroupCoordinator:
     def _count_rebalance(self) -> None:
         self.rebalances += 1
 
+    def _read_limits(self) -> None:
+        settings = self._settings
+        self._limits.min_session_ms = settings.group_min_session_timeout_ms
+        self._limits.max_session_ms = settings.group_max_session_timeout_ms
+        self._limits.initial_delay_ms = settings.group_initial_rebalance_delay_ms
+        self._limits.max_size = settings.group_max_size
+        self._limits.max_record_bytes = settings.message_max_bytes
+
     def _follow(self, change: MetadataChange) -> None:
         command = change.command
+        if change.affects_everything or isinstance(command, SetConfigs):
+            self._read_limits()
+            self.rules.read_settings()
+
         if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):
             self.rules.topics.add(change.result_as(TopicImage).name)
         elif change.affects_everything or isinstance(command, ChangeAcls):  # patterns may find other topics now

@@ -177,7 +177,7 @@ def check_names(member: ClassicMember) -> None:
             raise InvalidRequest(f"a name in a group can have at most {MAX_NAME_LENGTH} characters, not {len(name)}")
 
 
-@dataclass(slots=True, frozen=True)
+@dataclass(slots=True)
 class GroupLimits:
     """The settings ``group.min.session.timeout.ms``, ``group.max.session.timeout.ms`` and so on."""
 

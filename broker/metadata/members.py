@@ -15,7 +15,13 @@ USUAL_MIN_INSYNC = 2
 
 
 def is_draining(image: ClusterImage, node_id: int) -> bool:
-    """Whether the node should get nothing new to lead."""
+    """Whether the node should get nothing new to lead: it was told to drain, or it is new and lacks a capability."""
+    node = image.nodes.get(node_id)
+    return (node is not None and bool(node.awaited)) or is_told_to_drain(image, node_id)
+
+
+def is_told_to_drain(image: ClusterImage, node_id: int) -> bool:
+    """Whether ``node.draining`` is set for the node, or it is stopping."""
     configs = image.node_configs
     text = configs.get(str(node_id), {}).get(DRAINING) or configs.get(ALL_NODES, {}).get(DRAINING)
     return image.is_stopping(node_id) or (text is not None and Boolean().parse(text))

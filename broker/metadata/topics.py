@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.commands import AUTO_REPLICAS, CreateTopic
 from walrusmq.broker.metadata.members import possible_replicas, usual_min_insync
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
 from walrusmq.broker.settings.topic_configs import COMPACT, describe
-from walrusmq.broker.settings.topic_defaults import PROTECTION, TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import PROTECTION
 from walrusmq.protocol.errors import (
     InvalidConfig,
     InvalidTopic,
@@ -44,6 +44,12 @@ OFFSETS_TOPIC = appliers.OFFSETS_TOPIC
 TRANSACTIONS_TOPIC = appliers.TRANSACTIONS_TOPIC
 # The schema registry's topic. With the built-in registry off, it is an ordinary topic for an external registry.
 SCHEMAS_TOPIC = "_schemas"
+#: The configs that can be set only once all nodes have a feature.
+NEWER_CONFIGS = {
+    PROTECTION: Feature.TOPIC_PROTECTION,
+    "topic.deletion.protection": Feature.TOPIC_PROTECTION,
+    "offsets.retention.minutes": Feature.CLUSTER_SETTINGS,
+}
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
 DEFAULT_FACTOR = "default.replication.factor"
 OFFSETS_FACTOR = "offsets.topic.replication.factor"
@@ -152,9 +158,8 @@ def check_command_total(commands: Iterable[CreateTopic]) -> None:
 
 def check_known_to_all(image: ClusterImage, config_name: str) -> None:
     """Raise InvalidConfig for a topic's or node's config that a node of an older version would ignore."""
-    is_protection = config_name in (PROTECTION, TOPIC_CONFIGS[PROTECTION].node_config)
-    if is_protection and not image.supports(Feature.TOPIC_PROTECTION):
+    feature = NEWER_CONFIGS.get(config_name)
+    if feature is not None and not image.supports(feature):
         raise InvalidConfig(
-            f"{config_name} needs feature level {Feature.TOPIC_PROTECTION.level}: "
-            "upgrade all nodes, and check feature.level.max"
+            f"{config_name} needs feature level {feature.level}: upgrade all nodes, and check feature.level.max"
         )

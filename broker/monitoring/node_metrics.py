@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_replicas
+from walrusmq.broker.settings.differences import compare_capabilities
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics, catalogue
@@ -82,6 +83,7 @@ def provide_cluster_metrics(metrics: Metrics, node: Services) -> None:
     metrics.provide(catalogue.NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
     metrics.provide(catalogue.NODE_UP, lambda: _nodes_up(node))
     metrics.provide(catalogue.LINK_BROKEN, lambda: _links(node))
+    metrics.provide(catalogue.NODES_DIFFER, lambda: _differences(node))
     metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := node.groups.started) else 0)
     metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := node.groups.started) else 0)
 
@@ -99,6 +101,11 @@ def _nodes_up(node: Services) -> dict[tuple[str, ...], float]:
     # Without a majority, no controller declares a node dead. Only the lost connection shows it then.
     unreachable = node.cluster.unreachable_nodes()
     return {(str(each.id),): int(each.is_live and each.id not in unreachable) for each in node.image.nodes.values()}
+
+
+def _differences(node: Services) -> dict[tuple[str, ...], float]:
+    compared = compare_capabilities(node.image)
+    return {(name,): int(len(set(by_node.values())) > 1) for name, by_node in compared.items()}
 
 
 def _links(node: Services) -> dict[tuple[str, ...], float]:

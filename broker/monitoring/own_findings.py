@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
+from walrusmq.broker.settings import differences
 from walrusmq.findings.finding import Finding, to_wire, warning
 from walrusmq.findings.wording import count, roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
@@ -101,6 +102,13 @@ def held_back_level(node: Subject) -> Iterator[Finding]:
         yield warning(what, "unset feature.level.max on all nodes, once you won't downgrade any more")
 
 
+def differing_settings(node: Subject) -> Iterator[Finding]:
+    """Report this node's settings that don't apply, and the capabilities in which the members differ."""
+    yield from differences.unapplied_values(node.node_id, node.services.settings)
+    yield from differences.awaited_capabilities(node.node_id, node.services.image)
+    yield from differences.differing_capabilities(node.services.image)
+
+
 def data_folder(node: Subject) -> Iterator[Finding]:
     """Report a data folder that can't be listed."""
     if node.services.disk.is_stalled:  # reading would block the event loop
@@ -144,6 +152,7 @@ CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     unfinished_changes,
     clock_jump,
     held_back_level,
+    differing_settings,
     data_folder,
     stale_partitions,
     refused_clients,

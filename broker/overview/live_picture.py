@@ -35,7 +35,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.members import is_told_to_drain
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.live_findings import LiveFindings, node_states
 from walrusmq.broker.overview.page_commands import address_options, cluster_commands
@@ -339,7 +339,7 @@ class LivePicture:
             state = "down"
         elif node_id in self._activity.silent:
             state = "silent"
-        elif is_draining(self._image, node_id):
+        elif is_told_to_drain(self._image, node_id):
             state = "draining"
         else:
             state = "live"

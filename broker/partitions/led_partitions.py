@@ -245,6 +245,7 @@ class LedPartitions:
     def open_all(self) -> None:
         """At startup, open partitions with files, set aside unknown ones, and seal segments after a crash."""
         self.is_starting = False
+        self._set_configs(self._image.topics.values())  # they may have changed during the start
         self._open_with_files()
         self._settle_losses()
 

@@ -71,6 +71,7 @@ class Monitor:
         if self._tasks:
             self._image.unsubscribe(self._follow)
         await self._tasks.end()
+        self._retention.deletions.flush()
 
     async def _check_segments(self) -> None:
         await self._check_rollovers()

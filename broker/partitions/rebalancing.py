@@ -84,9 +84,12 @@ class Rebalancing:
         """When the nodes will have removed the files that have moved away. Until then, their disks look too full."""
 
     def start(self) -> None:
-        """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
+        """Start the periodic check."""
+        self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._rebalance_if_on, "the balance check")
+
+    async def _rebalance_if_on(self) -> None:
         if self._settings.auto_leader_rebalance_enable:
-            self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._rebalance, "the balance check")
+            await self._rebalance()
 
     async def stop(self) -> None:
         """Stop checking."""

@@ -14,6 +14,7 @@ from operator import attrgetter
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions.deletion_log import Deletion, DeletionLog
 from walrusmq.broker.partitions.holder_requests import HolderUnreachable
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
@@ -107,6 +108,7 @@ class Retention:
         rollovers: Rollovers,
         metrics: Metrics,
         slicer: TimeSlicer,
+        deletions: DeletionLog,
     ) -> None:
         self._clock = clock
         self._proposer = proposer
@@ -114,6 +116,7 @@ class Retention:
         self._rollovers = rollovers
         self._metrics = metrics
         self._slicer = slicer
+        self.deletions = deletions
         self._warnings = LogBudget(1)
         self._held_up: set[Partition] = set()
         """The partitions whose oldest segment is dated so far ahead that it stays for twice its retention or more."""
@@ -182,6 +185,15 @@ class Retention:
 
     async def _move_log_start(self, partition: Partition, offset: int) -> None:
         sizes = [segment.size_bytes for segment in partition.chain.sealed if segment.end_offset <= offset]
+        deletion = Deletion(
+            topic_id=partition.topic_id,
+            partition=partition.index,
+            offsets=range(partition.log_start_offset, offset),
+            kept_bytes=partition.log.position
+            + sum(segment.size_bytes for segment in partition.chain.sealed[len(sizes) :]),
+            config=partition.config,
+        )
+
         try:
             await self._proposer.propose(
                 MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
@@ -192,5 +204,6 @@ class Retention:
                     "%s: retention couldn't move the log's start to %d: %s%s", partition, offset, error, others
                 )
         else:
+            self.deletions.record(deletion)
             self._metrics.retention_segments += len(sizes)
             self._metrics.retention_bytes += sum(sizes)

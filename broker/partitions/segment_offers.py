@@ -66,4 +66,6 @@ async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> b
 def _why_not_lead(parts: NodeParts, space: DiskSpace) -> str | None:
     if parts.settings.node_draining or parts.image.is_stopping(parts.me.node_id):
         return "it is draining"
+    if (own := parts.image.nodes.get(parts.me.node_id)) is not None and own.awaited:
+        return f"it lacks {' and '.join(own.awaited)}"
     return str(space) if space.is_full else None

@@ -32,6 +32,7 @@ from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.deletion_log import Deletion, DeletionLog
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import BUSY_S, RETRY_S, WARNINGS_PER_S, Urgency
 from walrusmq.broker.placement.leaders import after_failover
@@ -119,6 +120,7 @@ class Failover:
         self.unclean: set[tuple[PartitionKey, int]] = set()
         """The segments for which an operator is waiting for an unclean election."""
         self._slots = slots
+        self._deletions = DeletionLog(parts.image, parts.settings)
         self._warnings = LogBudget(WARNINGS_PER_S)
         self._began_s = 0.0
         self._closed = 0
@@ -138,6 +140,7 @@ class Failover:
         """Cancel the work in progress. Other members finish it."""
         await self._checks.stop()
         await self._tasks.end()
+        self._deletions.flush()
 
     def check_soon(self) -> None:
         """Search for fenced segments, and retry waiting failovers. Call this when nodes or settings have changed."""
@@ -420,6 +423,8 @@ class Failover:
                     topic_id=seal.topic_id, partition=seal.index, log_start_offset=start, open_segment_id=sealed.id
                 )
             )
+            kept_bytes = sum(segment.size_bytes for segment in chain if segment.end_offset > start)
+            self._deletions.record(Deletion(seal.topic_id, seal.index, range(old_start, start), kept_bytes, config))
             old_start = start
         return sealed.first_offset < sealed.end_offset <= old_start
 

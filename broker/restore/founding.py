@@ -21,7 +21,7 @@ from walrusmq.broker.object_store.lineage import Origin
 from walrusmq.broker.object_store.snapshot_objects import snapshots_by_folder
 from walrusmq.broker.restore import new_image
 from walrusmq.broker.restore.first_batches import first_batches
-from walrusmq.broker.restore.old_defaults import keep_defaults, keep_history
+from walrusmq.broker.restore.old_defaults import keep_cluster_values, keep_defaults, keep_history
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources, utc
 from walrusmq.broker.restore.survey import Survey
@@ -152,7 +152,10 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
         plan.warnings.append("the ACLs have no effect, because this node has no authorizer")
 
     settings.change(image.node_configs.get(ALL_NODES, {}), {})
-    if description is None:
+    profile = None
+    if any(node.profile is not None for node in image.nodes.values()):
+        profile = keep_cluster_values(image, settings)
+    elif description is None:
         plan.warnings += keep_history(image, name.taken_ms, settings)
     else:
         plan.warnings += keep_defaults(image, description.topic_defaults, settings)
@@ -166,6 +169,7 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
         last_upload=survey.last_upload,
     )
     new_image.give_to(image, founder.node_id, now_ms, [*(description.origins if description else ()), origin])
+    image.nodes[founder.node_id].profile = profile  # so its registration states nothing new, and changes no value
 
     for index, groups in enumerate(survey.groups):
         lowered = list(groups.rewind_offsets(image))

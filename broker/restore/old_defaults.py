@@ -1,7 +1,8 @@
 """Preserves the topic defaults of a restored cluster, which came from the old nodes' settings. No I/O.
 
-Where the new node has a different default, the old value is set as a config on each topic. A default that is set
-explicitly on the new node wins, unless it would delete records that the old cluster kept.
+A value that the new node states wins, unless it would delete what the old cluster kept. The old values are the
+cluster's values in the snapshot. A snapshot from before `Feature.CLUSTER_SETTINGS` has none, and its cluster may be
+held at that level, so there each old value becomes a config of the topics that used it.
 """
 
 from __future__ import annotations
@@ -9,7 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.cluster_values import keeps_all_of
+from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS
+from walrusmq.broker.settings import SETTINGS
+from walrusmq.broker.settings.profile import profile_of
+from walrusmq.broker.settings.scopes import keeps_as_much
 from walrusmq.broker.settings.topic_configs import log_config, topic_defaults, validate
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.protocol.errors import InvalidConfig
@@ -18,8 +24,35 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
 
-LIMITS = ("retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms")
-"""The configs for which a lower value deletes records sooner. A negative value means no limit."""
+DECIDE_HISTORY = (
+    "log.retention.ms",
+    "log.retention.bytes",
+    "log.cleanup.policy",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.min.compaction.lag.ms",
+    "offsets.retention.minutes",
+)
+"""The settings by which a new node could delete what it has just restored."""
+
+
+def keep_cluster_values(image: ClusterImage, settings: Settings) -> NodeProfile:
+    """Merge the new node's values into the old cluster's, and return the profile that it will register.
+
+    Old values that don't concern existing data are dropped, such as a replication factor that one node can't meet.
+    """
+    values = {name: value for name, value in image.cluster_values.items() if value.keeps}
+    for config in TOPIC_CONFIGS.values():
+        old = image.cluster_values.get(config.node_config or config.name)
+        if old is not None and _is_valid(config.name, old.text):
+            values[old.name] = old
+
+    profile = profile_of(settings)
+    for own in profile.settings:
+        if own.name not in DECIDE_HISTORY or keeps_all_of(own, values.get(own.name)):
+            values[own.name] = own
+
+    image.cluster_values = values
+    return profile
 
 
 def keep_defaults(image: ClusterImage, old: Mapping[str, str], settings: Settings) -> Iterator[str]:
@@ -72,9 +105,12 @@ def keep_history(image: ClusterImage, taken_ms: int, settings: Settings) -> Iter
 
 
 def _keeps_less(name: str, new: str, old: str) -> bool:
-    if name == "cleanup.policy":
-        return not set(new.split(",")) <= set(old.split(","))
-    return name in LIMITS and int(new) >= 0 and not 0 <= int(old) <= int(new)
+    setting = SETTINGS[TOPIC_CONFIGS[name].node_config or name]
+    if setting.keeps is None or setting.name not in DECIDE_HISTORY:
+        return False
+
+    parse = TOPIC_CONFIGS[name].type.parse
+    return not keeps_as_much(setting.keeps(parse(new)), setting.keeps(parse(old)))
 
 
 def _is_valid(name: str, text: str) -> bool:

@@ -72,7 +72,12 @@ def node_synonyms(name: str, settings: Settings) -> tuple[Synonym, ...]:
         if name in changed:
             levels.append(Synonym(name, setting.render(changed[name]), source))
 
-    if settings.source_at_start(name) is not Source.DEFAULT:
+    if name in settings.from_cluster:
+        # Kafka has no such source. Tools would try to delete a run-time value, so it counts as given at the start.
+        is_default = settings.from_cluster[name] == setting.default and setting.keeps is not None
+        if not is_default:
+            levels.append(Synonym(name, setting.render(settings.from_cluster[name]), ConfigSource.NODE_AT_START))
+    elif settings.source_at_start(name) is not Source.DEFAULT:
         levels.append(Synonym(name, setting.render(settings.value_at_start(name)), ConfigSource.NODE_AT_START))
     if setting.default is not None:
         levels.append(Synonym(name, setting.render(setting.default), ConfigSource.DEFAULT))
@@ -169,6 +174,10 @@ def _setting_row(setting: Setting, settings: Settings, known: str | None) -> Con
     synonyms = node_synonyms(setting.name, settings)
     value = synonyms[0].value if synonyms else known
     source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
+
+    if setting.name in settings.from_cluster and settings.is_stated(setting.name):
+        overruled = setting.render(settings.value_at_start(setting.name))
+        synonyms += (Synonym(setting.name, overruled, ConfigSource.NODE_AT_START),)
     return _row(setting, settings, value, source, synonyms)
 
 

@@ -10,6 +10,11 @@ from __future__ import annotations
 import dataclasses
 from typing import Literal
 
+from walrusmq.broker.settings.scopes import (
+    Scope,
+    more_if_false,
+    more_if_higher,
+)
 from walrusmq.broker.settings.sources import (
     kafkas,
     ours,
@@ -43,7 +48,7 @@ from walrusmq.runtime.process import share_of_segments
 LEAST_SECRET_CHARACTERS = 16
 
 
-@section("The node")
+@section("The node", Scope.NODE)
 class IdentitySettings:
     """Which node this is, and where its data is."""
 
@@ -75,7 +80,7 @@ class IdentitySettings:
     )
 
 
-@section("Addresses")
+@section("Addresses", Scope.NODE)
 class AddressSettings:
     """Where the node listens, and which addresses it gives to clients."""
 
@@ -89,6 +94,7 @@ class AddressSettings:
         None,
         "Named addresses for Kafka clients, such as SSL://:9092,PLAINTEXT://localhost:9192. They replace listen, "
         "unless you also set listen to a different port. Unset: only listen is open.",
+        scope=Scope.CAPABILITY,
     )
     advertised_listeners: tuple[NamedAddress, ...] | None = kafkas(
         ListenersText(AddressText()),
@@ -101,6 +107,7 @@ class AddressSettings:
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
         "The protocol of each name in listeners, such as INSIDE:PLAINTEXT,OUTSIDE:SSL. A protocol's own name needs "
         "no entry.",
+        scope=Scope.CAPABILITY,
     )
     advertised_listener: Address | None = ours(
         AddressText(min_port=1),
@@ -147,7 +154,7 @@ class AddressSettings:
     )
 
 
-@section("The cluster")
+@section("The cluster", Scope.NODE)
 class ClusterSettings:
     """How nodes find each other, detect failures, replicate, and leave."""
 
@@ -211,6 +218,7 @@ class ClusterSettings:
         "How long a node may be down before others copy its sealed segments. A segment with fewer than "
         "min.insync.replicas live replicas is copied at once.",
         is_changeable=True,
+        scope=Scope.CLUSTER,
     )
     node_draining: bool = ours(
         Boolean(),
@@ -237,6 +245,7 @@ class ClusterSettings:
         True,
         "Move leaders and followers after nodes join or leave, so that each node has its share, and move data off "
         "filling disks. Pinned partitions only return to their preferred leader.",
+        scope=Scope.CLUSTER,
     )
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),
@@ -246,14 +255,16 @@ class ClusterSettings:
     )
 
 
-@section("Storage")
+@section("Storage", Scope.NODE)
 class StorageSettings:
     """When topics are created and records are synced, and how often background work runs."""
 
     __slots__ = ()
 
-    auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")
-    delete_topic_enable: bool = kafkas(Boolean(), True, "Whether this node lets clients delete topics.")
+    auto_create_topics_enable: bool = kafkas(
+        Boolean(), True, "Create a topic when a client first asks for it.", scope=Scope.CLUSTER
+    )
+    delete_topic_enable: bool = kafkas(Boolean(), True, "Whether clients may delete topics.", keeps=more_if_false)
     scrub_bytes_per_second: int = ours(
         Integer(0, MAX_INT64),
         2 << 20,
@@ -279,10 +290,11 @@ class StorageSettings:
         86_400_000,
         "How long the sequence numbers of an idle idempotent producer are remembered.",
         is_changeable=True,
+        keeps=more_if_higher,
     )
 
 
-@section("TLS")
+@section("TLS", Scope.NODE)
 class TlsSettings:
     """The certificates, and the protocols of the ports that ``listeners`` does not cover."""
 
@@ -309,7 +321,10 @@ class TlsSettings:
     )
     ssl_ca_password: HiddenText | None = ours(SecretText(0), None, "The truststore's password. Unset: it has none.")
     ssl_client_auth: Literal["none", "requested", "required"] = kafkas(
-        Choice("none", "requested", "required"), "none", "Whether clients of SSL listeners send a certificate."
+        Choice("none", "requested", "required"),
+        "none",
+        "Whether clients of SSL listeners send a certificate.",
+        scope=Scope.CAPABILITY,
     )
     ssl_principal_mapping_rules: str = kafkas(
         AnyText(ConfigType.STRING), "DEFAULT", "How the subject of a client's certificate becomes a user's name."
@@ -332,15 +347,17 @@ class TlsSettings:
         None,
         "The protocol of gateway.listen. Unset: the protocol of the first listener that authenticates clients, or "
         "else of the first listener.",
+        scope=Scope.CAPABILITY,
     )
     http_security_protocol: Literal["PLAINTEXT", "SSL"] = ours(
         Choice("PLAINTEXT", "SSL"),
         "PLAINTEXT",
         "The protocol of http.listen and of the schema registry. SSL means HTTPS.",
+        scope=Scope.CAPABILITY,
     )
 
 
-@section("Authorization")
+@section("Authorization", Scope.CAPABILITY)
 class AclSettings:
     """Whether ACLs are enforced, and who is exempt."""
 
@@ -350,7 +367,7 @@ class AclSettings:
         Choice("none", "standard"),
         "none",
         "Whether ACLs are enforced. standard: clients may only do what the ACLs allow, as with Kafka's "
-        "StandardAuthorizer. Use the same authorizer, super.users and allow.everyone.if.no.acl.found on all nodes.",
+        "StandardAuthorizer.",
     )
     super_users: str | None = kafkas(
         Text(
@@ -365,7 +382,7 @@ class AclSettings:
     )
 
 
-@section("Consumer groups")
+@section("Consumer groups", Scope.CLUSTER)
 class GroupSettings:
     """The limits and timeouts of consumer groups and their committed offsets."""
 
@@ -423,9 +440,11 @@ class GroupSettings:
         10_080,
         "How long committed offsets are kept after the group has lost its last member, or has "
         "stopped reading the topic.",
+        is_changeable=True,
+        keeps=more_if_higher,
     )
     offsets_retention_check_interval_ms: int = kafkas(
-        Integer(1, MAX_INT64), 600_000, "How often expired offsets are removed."
+        Integer(1, MAX_INT64), 600_000, "How often expired offsets are removed.", scope=Scope.NODE
     )
     offsets_commit_timeout_ms: int = kafkas(
         Integer(1), 5000, "How long a commit may take, unless the disk is slow. Then the client is told to retry."
@@ -441,10 +460,11 @@ class GroupSettings:
         536_870_912,
         "The memory for consumer groups and committed offsets. Clients at one address may use at most half of the "
         "memory that other addresses leave free.",
+        scope=Scope.NODE,
     )
 
 
-@section("The schema registry")
+@section("The schema registry", Scope.NODE)
 class RegistrySettings:
     """The node's own schema registry, or an external one for the overview page."""
 
@@ -476,7 +496,7 @@ class RegistrySettings:
     )
 
 
-@section("Connections and memory")
+@section("Connections and memory", Scope.NODE)
 class LimitSettings:
     """How much of the node its clients may use."""
 
@@ -539,7 +559,7 @@ class LimitSettings:
     )
 
 
-@section("Logs and metrics")
+@section("Logs and metrics", Scope.NODE)
 class LoggingSettings:
     """What the node reports about itself."""
 

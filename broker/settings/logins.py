@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import re
 
+from walrusmq.broker.settings.scopes import (
+    Scope,
+)
 from walrusmq.broker.settings.sources import kafkas, ours, section
 from walrusmq.broker.settings.value_types import (
     MAX_INT32,
@@ -23,7 +26,7 @@ MECHANISMS = "sasl.enabled.mechanisms"
 KEYS = "sasl.oauthbearer.jwks.endpoint.url"
 
 
-@section("Authentication")
+@section("Authentication", Scope.NODE)
 class LoginSettings:
     """These settings apply to all ports whose protocol is SASL_PLAINTEXT or SASL_SSL."""
 
@@ -48,6 +51,7 @@ class LoginSettings:
         ",".join(PASSWORD_MECHANISMS),
         "The SASL mechanisms, separated by commas: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.",
         is_changeable=True,
+        scope=Scope.CAPABILITY,
     )
     connections_max_reauth_ms: int = kafkas(
         Integer(-MAX_INT64, MAX_INT64),
@@ -81,7 +85,7 @@ class LoginSettings:
         "A token must be for one of these audiences. Empty: a token must have no audience.",
     )
     sasl_oauthbearer_expected_issuer: str | None = kafkas(
-        AnyText(ConfigType.STRING), None, "The issuer that a token must name. Unset: any."
+        AnyText(ConfigType.STRING), None, "The issuer that a token must name. Unset: any.", scope=Scope.CAPABILITY
     )
     sasl_oauthbearer_sub_claim_name: str = kafkas(
         AnyText(ConfigType.STRING), "sub", "The claim of a token that has the user's name."

@@ -18,6 +18,7 @@ from walrusmq.broker.settings.protection import (
     refuse_ignored_checks,
     refuse_open_default,
 )
+from walrusmq.broker.settings.scopes import Scope
 from walrusmq.broker.settings.share_settings import ShareSettings
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
@@ -98,6 +99,8 @@ class Settings(
     #: The run-time values for all nodes and for this one, by dotted name.
     for_all_nodes: dict[str, Any] = dataclasses.field(default_factory=dict)
     for_this_node: dict[str, Any] = dataclasses.field(default_factory=dict)
+    #: The cluster's values that replace this node's own, by dotted name. Run-time values win over them.
+    from_cluster: dict[str, Any] = dataclasses.field(default_factory=dict)
     #: Cached rows for a topic without overrides (see `topic_configs.describe`).
     inherited_configs: tuple[Any, ...] = ()
     #: The users in Kafka's JAAS settings or Bitnami's variables, with their passwords.
@@ -194,6 +197,8 @@ class Settings(
             return Source.THIS_NODE
         if name in self.for_all_nodes:
             return Source.ALL_NODES
+        if name in self.from_cluster:
+            return Source.CLUSTER
         return self.source_at_start(name)
 
     def source_at_start(self, name: str) -> Source:
@@ -202,7 +207,11 @@ class Settings(
 
     def is_given(self, name: str) -> bool:
         """Whether the setting was given, even with its default value."""
-        return name in self.sources or name in self.for_all_nodes or name in self.for_this_node
+        return name in self.sources or self.source(name) is not Source.DEFAULT
+
+    def is_stated(self, name: str) -> bool:
+        """Whether the node was started with the setting, by a flag, a variable, a file or the embedding program."""
+        return name in self.sources or self.value_at_start(name) != SETTINGS[name].default
 
     def origin(self, name: str) -> str:
         """Where the value came from, in words: the name of the flag, variable or file."""
@@ -235,9 +244,15 @@ class Settings(
         asks_for_certificates = name == "ssl.client.auth" and text is not None and text.strip() != "none"
         return listening.is_plain(self) and not asks_for_certificates
 
-    def change(self, for_all_nodes: Mapping[str, str], for_this_node: Mapping[str, str]) -> None:
+    def change(
+        self,
+        for_all_nodes: Mapping[str, str],
+        for_this_node: Mapping[str, str],
+        of_cluster: Mapping[str, str] | None = None,
+    ) -> None:
         """Replace all values that were set at run time. Those for this node win over those for all nodes.
 
+        ``of_cluster`` has the cluster's values, or is None if the cluster doesn't record them yet.
         A value that another version stored is ignored with a warning if it isn't valid in this one.
         """
         self.inherited_configs = ()
@@ -246,7 +261,8 @@ class Settings(
 
         self.for_all_nodes = self._changes(for_all_nodes)
         self.for_this_node = self._changes(for_this_node)
-        changed = {
+        self.from_cluster = {} if of_cluster is None else self._replacements(of_cluster)
+        changed = self.from_cluster | {
             name: value
             for name, value in (self.for_all_nodes | self.for_this_node).items()
             if name in SETTINGS and SETTINGS[name].is_changeable
@@ -255,6 +271,22 @@ class Settings(
         self._at_start = {name: self.value(name) for name in changed}
         for name, value in changed.items():
             setattr(self, SETTINGS[name].attribute, value)
+
+    def _replacements(self, of_cluster: Mapping[str, str]) -> dict[str, Any]:
+        """The parsed values of the cluster that apply here in place of this node's own."""
+        values = {}
+        for name, setting in CLUSTER_SETTINGS.items():
+            try:
+                value = setting.type.parse(of_cluster[name]) if name in of_cluster else setting.default
+            except ValueError:
+                logger.warning("ignoring the cluster's %s = %r: it isn't valid in this version", name, of_cluster[name])
+                continue
+
+            is_inherited = name in of_cluster and not self.is_stated(name)
+            is_overruled = setting.keeps is not None and setting.keeps(value) != setting.keeps(self.value(name))
+            if is_inherited or is_overruled:
+                values[name] = value
+        return values
 
     def _changes(self, texts: Mapping[str, str]) -> dict[str, Any]:
         """The parsed values of those settings that can be changed at run time."""
@@ -422,15 +454,22 @@ class Settings(
                 )
 
 
+def _declared_setting(field: dataclasses.Field[Any], section_scope: Scope) -> Setting:
+    setting = Setting(field.name.replace("_", "."), *field.metadata["row"])
+    if (keeps := field.metadata.get("keeps")) is not None:
+        return setting._replace(scope=Scope.DATA, keeps=keeps)
+    return setting._replace(scope=field.metadata.get("scope") or section_scope)
+
+
 #: The settings of each section, by its title.
 SECTIONS: dict[str, list[Setting]] = {
-    vars(base)["TITLE"]: [
-        Setting(field.name.replace("_", "."), *field.metadata["row"]) for field in dataclasses.fields(base)
-    ]
+    vars(base)["TITLE"]: [_declared_setting(field, vars(base)["SCOPE"]) for field in dataclasses.fields(base)]
     for base in Settings.__bases__
 }
 #: All settings that have an effect, by dotted name.
 SETTINGS: dict[str, Setting] = {setting.name: setting for section in SECTIONS.values() for setting in section}
+#: The settings of which the metadata records one value.
+CLUSTER_SETTINGS = {name: setting for name, setting in SETTINGS.items() if setting.scope in (Scope.CLUSTER, Scope.DATA)}
 
 
 def find_setting(name: str) -> Setting:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.settings.scopes import (
+    Scope,
+)
 from walrusmq.broker.settings.sources import kafkas, section
 from walrusmq.broker.settings.value_types import AnyText, Boolean, ConfigType, Integer
 
@@ -9,7 +12,7 @@ from walrusmq.broker.settings.value_types import AnyText, Boolean, ConfigType, I
 TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 
 
-@section("Share groups")
+@section("Share groups", Scope.CLUSTER)
 class ShareSettings:
     """The part of `Settings` for share groups."""
 
@@ -61,7 +64,9 @@ class ShareSettings:
         Integer(2000, 10_000), 4000, "The highest value of the group config share.partition.max.record.locks."
     )
     group_share_max_size: int = kafkas(Integer(1, 1000), 200, "The maximum number of members in a share group.")
-    group_share_max_share_sessions: int = kafkas(Integer(1), 2000, "The maximum number of share sessions on a node.")
+    group_share_max_share_sessions: int = kafkas(
+        Integer(1), 2000, "The maximum number of share sessions on a node.", scope=Scope.NODE
+    )
     errors_deadletterqueue_topic_name_prefix: str = kafkas(
         AnyText(ConfigType.STRING),
         "dlq.",

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from typing import Any, NamedTuple, TypeVar, dataclass_transform
 
+from walrusmq.broker.settings.scopes import Measure, Scope
 from walrusmq.broker.settings.typed_values import WrongValue, plain_text
 from walrusmq.broker.settings.value_types import HIDDEN, Boolean, ConfigType, Integer, UrlText, ValueType
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
@@ -89,6 +90,7 @@ class Source(Enum):
     FILE = "file"
     ENVIRONMENT = "environment"
     FLAG = "flag"
+    CLUSTER = "the cluster's value"
     ALL_NODES = "set for all nodes at run time"
     THIS_NODE = "set for this node at run time"
 
@@ -107,6 +109,7 @@ class Setting(NamedTuple):
     """One setting. If ``default`` is None, ``meaning`` says what happens while it is unset.
 
     ``is_changeable``: whether clients can change it while the node runs.
+    ``keeps``: how much data a value keeps, for the settings of `Scope.DATA`.
     """
 
     name: str
@@ -115,6 +118,8 @@ class Setting(NamedTuple):
     meaning: str
     is_kafkas: bool
     is_changeable: bool = False
+    scope: Scope = Scope.NODE
+    keeps: Measure | None = None
 
     @property
     def flag(self) -> str:
@@ -141,26 +146,46 @@ class Setting(NamedTuple):
 
 
 @dataclass_transform(kw_only_default=True, eq_default=False)
-def section(title: str) -> Callable[[type[T]], type[T]]:
-    """Declare a base class of `Settings`. Its settings appear under ``title`` in ``--help-all`` and in the manual."""
+def section(title: str, scope: Scope) -> Callable[[type[T]], type[T]]:
+    """Declare a base class of `Settings`. Its settings appear under ``title`` in ``--help-all`` and in the manual.
+
+    They have this ``scope``, unless they name another. A setting that says what it ``keeps`` has `Scope.DATA`.
+    """
 
     def declare(cls: type[T]) -> type[T]:
         cls.TITLE = title  # type: ignore[attr-defined]
+        cls.SCOPE = scope  # type: ignore[attr-defined]
         return dataclasses.dataclass(cls, kw_only=True, init=False, eq=False, repr=False)
 
     return declare
 
 
-def ours(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
+def ours(
+    value_type: ValueType,
+    default: Any,
+    meaning: str,
+    *,
+    is_changeable: bool = False,
+    scope: Scope | None = None,
+    keeps: Measure | None = None,
+) -> Any:
     """A setting that Kafka doesn't have, or that works differently there."""
     row = (value_type, default, meaning, False, is_changeable)
-    return dataclasses.field(default=default, metadata={"row": row})
+    return dataclasses.field(default=default, metadata={"row": row, "scope": scope, "keeps": keeps})
 
 
-def kafkas(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
+def kafkas(
+    value_type: ValueType,
+    default: Any,
+    meaning: str,
+    *,
+    is_changeable: bool = False,
+    scope: Scope | None = None,
+    keeps: Measure | None = None,
+) -> Any:
     """A setting with Kafka's name and Kafka's meaning."""
     row = (value_type, default, meaning, True, is_changeable)
-    return dataclasses.field(default=default, metadata={"row": row})
+    return dataclasses.field(default=default, metadata={"row": row, "scope": scope, "keeps": keeps})
 
 
 def as_text(name: str, value: object, where: str) -> str:
@@ -349,7 +374,7 @@ def origin_in_words(name: str, source: Source, file: str | None) -> str:
             return f"environment {ENVIRONMENT_PREFIX}{dashes.replace('-', '_').upper()}"
         case Source.FLAG:
             return f"flag --{dashes}"
-        case Source.ALL_NODES | Source.THIS_NODE | Source.KAFKAS_VARIABLE:
+        case Source.CLUSTER | Source.ALL_NODES | Source.THIS_NODE | Source.KAFKAS_VARIABLE:
             return str(source.value)
 
 

@@ -7,6 +7,10 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from walrusmq.broker.settings.scopes import (
+    Scope,
+    more_if_higher,
+)
 from walrusmq.broker.settings.sources import ours, section
 from walrusmq.broker.settings.value_types import HIDDEN, MAX_INT64, HiddenText, Integer, SecretText, Text, UrlText
 from walrusmq.runtime.saved_text import unquoted
@@ -78,7 +82,7 @@ class EndpointText(UrlText):
         return text
 
 
-@section("The object store")
+@section("The object store", Scope.NODE)
 class StoreSettings:
     """The part of `Settings` for the object store."""
 
@@ -91,8 +95,9 @@ class StoreSettings:
     remote_storage_url: str | None = ours(
         STORE_URL,
         None,
-        "The object store for sealed segments. The same on all nodes, and for one cluster only. It needs the extra "
+        "The object store for sealed segments, for one cluster only. It needs the extra "
         "`store`. Unset: all records stay on the nodes.",
+        scope=Scope.CAPABILITY,
     )
     remote_storage_endpoint: str | None = ours(
         EndpointText(),
@@ -125,6 +130,7 @@ class StoreSettings:
         3_600_000,
         "How long an object stays after its segment was removed or compacted, or its upload was abandoned.",
         is_changeable=True,
+        keeps=more_if_higher,
     )
     remote_storage_upload_ms: int = ours(
         Integer(0, MAX_INT64),
@@ -132,6 +138,7 @@ class StoreSettings:
         "The longest time until a record is uploaded, without sealing a small segment. A restore gets the record once "
         "the next snapshot is stored. 0: upload only sealed segments.",
         is_changeable=True,
+        scope=Scope.CLUSTER,
     )
     remote_storage_seal_ms: int = ours(
         Integer(0, MAX_INT64),
@@ -140,18 +147,21 @@ class StoreSettings:
         "remote.storage.upload.ms, unless you set both. Otherwise it applies only while open segments aren't uploaded. "
         "0: only segment.ms and the size limits seal a segment.",
         is_changeable=True,
+        scope=Scope.CLUSTER,
     )
     remote_snapshot_interval_ms: int = ours(
         Integer(0, MAX_INT64),
         SNAPSHOT_MS,
         "How often the metadata and the committed offsets go to the object store, for a restore. 0: never.",
         is_changeable=True,
+        scope=Scope.CLUSTER,
     )
     remote_snapshot_count: int = ours(
         Integer(1, MAX_SNAPSHOTS),
         12,
         "How many snapshots are kept in the object store, together with the segments that they refer to.",
         is_changeable=True,
+        keeps=more_if_higher,
     )
     restore: str | None = ours(
         STORE_URL,

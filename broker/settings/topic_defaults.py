@@ -5,6 +5,14 @@ from __future__ import annotations
 import dataclasses
 from typing import Any, Literal
 
+from walrusmq.broker.settings.scopes import (
+    Measure,
+    Scope,
+    more_if_false,
+    more_if_higher,
+    more_if_true,
+    more_with_fewer_policies,
+)
 from walrusmq.broker.settings.sources import TopicConfig, kafkas, ours, section
 from walrusmq.broker.settings.value_types import (
     AS_PRODUCED,
@@ -37,6 +45,8 @@ def default_of(
     *,
     topic_type: ValueType | None = None,
     is_node_setting_ours: bool = False,
+    scope: Scope | None = None,
+    keeps: Measure | None = None,
 ) -> Any:
     """Declare the topic setting ``name``, and the node setting that is its default and can change at run time.
 
@@ -44,10 +54,11 @@ def default_of(
     """
     is_kafkas = not (is_node_setting_ours or name.startswith("walrus."))
     row = (value_type, default, f"{meaning} Topics: {name}.", is_kafkas, True)
-    return dataclasses.field(default=default, metadata={"row": row, "topic": (name, topic_type or value_type, meaning)})
+    topic = (name, topic_type or value_type, meaning)
+    return dataclasses.field(default=default, metadata={"row": row, "topic": topic, "scope": scope, "keeps": keeps})
 
 
-@section("Defaults for topics")
+@section("Defaults for topics", Scope.CLUSTER)
 class TopicDefaults:
     """The part of `Settings` that topics inherit."""
 
@@ -85,6 +96,7 @@ class TopicDefaults:
         Boolean(),
         False,
         "Let an out-of-sync replica become the leader if all in-sync replicas are down. Records may be lost.",
+        keeps=more_if_false,
     )
 
     # Records
@@ -157,18 +169,21 @@ class TopicDefaults:
         604_800_000,
         "How many milliseconds a sealed segment is kept after its newest record. -1: forever.",
         topic_type=Integer(-1, MAX_INT64),
+        keeps=more_if_higher,
     )
     log_retention_bytes: int = default_of(
         "retention.bytes",
         Integer(-MAX_INT64 - 1, MAX_INT64),
         -1,
         "The size in bytes above which a partition loses its oldest sealed segments. -1: no limit.",
+        keeps=more_if_higher,
     )
     topic_deletion_protection: bool = default_of(
         PROTECTION,
         Boolean(),
         False,
         "Refuse to delete the topic. Retention and DeleteRecords still remove its records.",
+        keeps=more_if_true,
     )
 
     # The object store
@@ -179,6 +194,7 @@ class TopicDefaults:
         "Whether sealed segments go to the object store, if remote.storage.url is set. false: stored segments are "
         "copied back to the nodes, and then leave the store.",
         is_node_setting_ours=True,
+        keeps=more_if_true,
     )
     log_local_retention_ms: int = default_of(
         "local.retention.ms",
@@ -186,6 +202,7 @@ class TopicDefaults:
         -2,
         "How many milliseconds after its newest record the nodes keep a segment that is in the object store. -1 or "
         "-2: as long as the topic keeps it.",
+        keeps=more_if_higher,
     )
     log_local_retention_bytes: int = default_of(
         "local.retention.bytes",
@@ -193,6 +210,7 @@ class TopicDefaults:
         -2,
         "How many bytes of a partition's newest segments the nodes keep, if the older ones are in the object store. "
         "-1 or -2: no limit.",
+        keeps=more_if_higher,
     )
 
     # Compaction
@@ -202,6 +220,7 @@ class TopicDefaults:
         ("delete",),
         "What happens to old segments. delete: they are removed according to retention.ms and retention.bytes. "
         "compact: only the last value of each key stays.",
+        keeps=more_with_fewer_policies,
     )
     log_cleaner_delete_retention_ms: int = default_of(
         "delete.retention.ms",
@@ -209,12 +228,14 @@ class TopicDefaults:
         86_400_000,
         "How many milliseconds a deleted key (a record without a value) stays after compaction, so that consumers "
         "learn of the deletion.",
+        keeps=more_if_higher,
     )
     log_cleaner_max_compaction_lag_ms: int = default_of(
         "max.compaction.lag.ms",
         Integer(1, MAX_INT64),
         MAX_INT64,
         "The age in milliseconds at which a record is compacted even if little of the log is new.",
+        keeps=more_if_higher,
     )
     log_cleaner_min_cleanable_ratio: float = default_of(
         "min.cleanable.dirty.ratio",
@@ -227,6 +248,7 @@ class TopicDefaults:
         Integer(0, MAX_INT64),
         0,
         "The age in milliseconds below which a record is never compacted.",
+        keeps=more_if_higher,
     )
 
     # Syncing
@@ -236,6 +258,7 @@ class TopicDefaults:
         MAX_INT64,
         "Sync the log each time it has gained this many records. If a topic sets flush.messages or flush.ms, the "
         "node's fsync doesn't apply to it. With flush.messages=1, every acknowledged batch is on disk.",
+        scope=Scope.NODE,
     )
     log_flush_interval_ms: int = default_of(
         "flush.ms",
@@ -243,6 +266,7 @@ class TopicDefaults:
         MAX_INT64,
         "Sync the log when its oldest unsynced record is this many milliseconds old. If a topic sets flush.ms or "
         "flush.messages, the node's fsync doesn't apply to it.",
+        scope=Scope.NODE,
     )
 
 

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.settings.scopes import (
+    Scope,
+    more_if_higher,
+)
 from walrusmq.broker.settings.sources import kafkas, ours, section
 from walrusmq.broker.settings.value_types import MAX_INT64, Integer, Short
 
 
-@section("Transactions")
+@section("Transactions", Scope.CLUSTER)
 class TransactionSettings:
     """The part of `Settings` for transactions."""
 
@@ -16,10 +20,13 @@ class TransactionSettings:
         Integer(1), 900_000, "The longest transaction.timeout.ms that a producer may ask for."
     )
     transactional_id_expiration_ms: int = kafkas(
-        Integer(1), 604_800_000, "How long a transactional id is remembered after its last transaction."
+        Integer(1),
+        604_800_000,
+        "How long a transactional id is remembered after its last transaction.",
+        keeps=more_if_higher,
     )
     transaction_remove_expired_transaction_cleanup_interval_ms: int = kafkas(
-        Integer(1), 3_600_000, "How often expired transactional ids are removed."
+        Integer(1), 3_600_000, "How often expired transactional ids are removed.", scope=Scope.NODE
     )
     transaction_state_log_num_partitions: int = kafkas(
         Integer(1), 50, "The number of partitions of __transaction_state. It can't change once the topic exists."
@@ -38,4 +45,5 @@ class TransactionSettings:
         268_435_456,
         "The memory for transactional ids and their open transactions. Clients at one address may use at most half of "
         "the memory that other addresses leave free. Beyond that, the ids that have been idle longest are forgotten.",
+        scope=Scope.NODE,
     )

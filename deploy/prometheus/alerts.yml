@@ -358,6 +358,17 @@ groups:
           summary: "Node {{ $labels.node_id }} can't reach node {{ $labels.peer_id }}."
           description: "Check firewalls, routes and the MTU between them. Stop no node until then."
 
+      # Nodes also differ during a rolling change, so this waits for longer than one usually takes.
+      - alert: WalrusNodesDiffer
+        expr: |
+          max by (job, capability) (walrus_nodes_differ) == 1
+          or ignoring (alertname, severity) alert:walrus_held{alertname="WalrusNodesDiffer"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes differ in {{ $labels.capability }}."
+          description: "`walrusmq doctor` names the nodes, and `walrusmq node get` shows their settings."
+
       # Normal for a group that waits for its first new record. Don't page anybody for it.
       - alert: WalrusConsumerGroupLagUnknown
         expr: |

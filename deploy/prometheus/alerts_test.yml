@@ -146,6 +146,22 @@ tests:
               summary: "The cluster has gone back to an older state, and two has set newer records aside."
               description: "walrusmq doctor says where they are, and how to send them again."
 
+  # One node stays without the authorizer. A listener is added to all nodes within five minutes.
+  - interval: 1m
+    input_series:
+      - *nodes_job
+      - *cluster_job
+      - {series: 'walrus_nodes_differ{job="walrusmq", instance="one", capability="authorizer"}', values: "1x20"}
+      - {series: 'walrus_nodes_differ{job="walrusmq", instance="one", capability="the listener SSL"}', values: "1x5 0x15"}
+    alert_rule_test:
+      - alertname: WalrusNodesDiffer
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: walrusmq, capability: authorizer}
+            exp_annotations:
+              summary: "The nodes differ in authorizer."
+              description: "`walrusmq doctor` names the nodes, and `walrusmq node get` shows their settings."
+
   # The object store fails for one node, and only for a moment for the other.
   - interval: 1m
     input_series:

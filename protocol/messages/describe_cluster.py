@@ -170,6 +170,10 @@ class ReplicaDetails:
     single_copy_topics: list[str] = field(Array(String), "0+")
     single_copy_topic_count: int = field(Int32, "0+")
     placement: PlacementDetails = field(PlacementDetails, "0+", tag=20)
+    capped_topics: SomeTopics = field(SomeTopics, "0+", tag=30)
+    """The topics that ask for more replicas than the cluster has nodes."""
+    topics_needing_all: SomeTopics = field(SomeTopics, "0+", tag=31)
+    """The topics that would be capped with one node fewer."""
 
 
 class Exposure(IntEnum):

@@ -119,7 +119,10 @@ async def test_the_doctor_finds_a_node_without_an_authorizer(tmp_path) -> None:
     secret = {"cluster_secret": "the same on both nodes"}
     async with running_node(tmp_path / "one", authorizer="standard", super_users="User:ANONYMOUS", **secret) as one:
         doctor = [sys.executable, "-m", "walrusmq", "doctor", "--bootstrap", one.bootstrap_servers]
-        async with running_node(tmp_path / "two", join=f"127.0.0.1:{one.internal_address[1]}", **secret):
+        join = f"127.0.0.1:{one.internal_address[1]}"
+        async with running_node(tmp_path / "two", join=join, authorizer="standard", **secret):
+            pass  # only a returning member may lack it
+        async with running_node(tmp_path / "two", join=join, **secret):
             done = await asyncio.to_thread(subprocess.run, doctor, capture_output=True, text=True)
     assert "problem  some nodes enforce ACLs, and these let every user do everything: 2" in done.stdout
     assert done.returncode == 1

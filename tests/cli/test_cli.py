@@ -153,7 +153,8 @@ def test_config_shows_each_setting_with_its_value_and_where_it_came_from(tmp_pat
         "-1",
         environment={"WALRUS_FSYNC": "never"},
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0
+    assert done.stderr == "A running cluster may use other values: `walrusmq node get` shows them.\n"
     rows = {line.split()[0]: line.split(maxsplit=2)[1:] for line in done.stdout.splitlines()}
     assert rows.keys() == SETTINGS.keys()
     assert set(list(rows)[:4]) == {"num.partitions", "log.retention.ms", "fsync", "monitor.check.ms"}

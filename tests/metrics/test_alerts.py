@@ -37,6 +37,7 @@ SICK_NODE = {
     "walrus_store_backlog_bytes": (2 * 10**10, 0),
     "walrus_disk_sick": (1, 0),
     "walrus_disk_sync_seconds": (1, 0),
+    "walrus_nodes_differ": (1, 0),
     "walrus_outvoted": (1, 0),
     "walrus_failed_writes_total": ("0+1", 0),
     "walrus_failed_fsyncs_total": (0, 0),

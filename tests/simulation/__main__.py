@@ -14,6 +14,7 @@ import warnings
 from simulation.brokers.growth_world import GrowthWorld
 from simulation.brokers.merge_world import MergeWorld
 from simulation.brokers.mistakes import MISTAKES, planted
+from simulation.brokers.settings_world import SettingsWorld
 from simulation.brokers.store_world import StoreWorld
 from simulation.brokers.world import BrokerWorld
 from simulation.programs.world import ProgramWorld
@@ -34,6 +35,7 @@ def main() -> int:
     parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
     parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")
     parser.add_argument("--growth", action="store_true", help="four to nine nodes in racks, which come and go")
+    parser.add_argument("--settings", action="store_true", help="nodes with different retentions, which come and go")
     parser.add_argument("--programs", action="store_true", help="our clients in programs that block, hang and stop")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
@@ -45,6 +47,7 @@ def main() -> int:
     world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World
     world = MergeWorld if arguments.merges else world
     world = GrowthWorld if arguments.growth else world
+    world = SettingsWorld if arguments.settings else world
     world = ProgramWorld if arguments.programs else world
     if world is World:
         logging.disable()  # the broker would log a lot about the injected faults

@@ -77,7 +77,7 @@ SECTIONS = {
         "clients": Entry(
             "walrusmq.cli.nodes.clients", "List the connections of all nodes, and what each writes and reads."
         ),
-        "node": Entry("walrusmq.cli.nodes.command", "Change the settings of nodes, or drain, remove or recover one."),
+        "node": Entry("walrusmq.cli.nodes.command", "Show or change settings, or drain, remove or recover a node."),
         "users": Entry("walrusmq.cli.security.users", "List, add and delete users, and change their passwords."),
         "state": Entry("walrusmq.cli.topics.state", "Show the segments of a partition, with leaders and replicas."),
         "rollover": Entry("walrusmq.cli.topics.rollover", "Start a topic's next segments on other nodes."),

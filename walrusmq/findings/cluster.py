@@ -19,6 +19,8 @@ from walrusmq.runtime.address import address_text
 
 UP = ("live", "draining")
 """The states of nodes that serve clients."""
+UNREGISTERED = ("joining", "leaving")
+"""The states of nodes that can have no replicas."""
 LONG_DEAD_MS = 300_000
 """A node that has been dead this long is probably not just restarting. This is the default of ``repair.delay.ms``."""
 USUAL_REPLICAS = 3
@@ -206,6 +208,35 @@ def single_copies(cluster: DescribeClusterResponse) -> list[Finding]:
     return [warning(what, advice)]
 
 
+def capped_topics(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Report the topics that ask for more replicas than there are nodes. Their writes are acknowledged all the same."""
+    topics = cluster.copies.capped_topics
+    if not topics.names:
+        return []
+
+    what = f"these topics have fewer replicas than they ask for: {some_of(topics.names, topics.total)}"
+    accept = command("topics alter", topics.names[0], "--replicas", str(_member_count(cluster)))
+    return [warning(what, f"add nodes, or accept it with {accept}")]
+
+
+def replicas_warning(removed: NodeDetails, cluster: DescribeClusterResponse) -> str:
+    """Say if a node's removal leaves topics with fewer replicas than they ask for. Empty if it doesn't."""
+    topics = cluster.copies.topics_needing_all
+    left = _member_count(cluster) - 1
+    if not topics.total or not left or removed.state in UNREGISTERED:
+        return ""
+
+    names = f" ({some_of(topics.names, topics.total)})" if topics.names else ""
+    return (
+        f"with {count(left, 'node')} left, {count(topics.total, 'topic')} will have fewer replicas than asked for"
+        f"{names}. Writes are then acknowledged by the replicas that remain, even below min.insync.replicas"
+    )
+
+
+def _member_count(cluster: DescribeClusterResponse) -> int:
+    return sum(node.state not in UNREGISTERED for node in cluster.details)
+
+
 def versions(cluster: DescribeClusterResponse) -> list[Finding]:
     """Check that all nodes run the same version."""
     found = sorted({node.version for node in cluster.details if node.version})
@@ -254,6 +285,7 @@ RULES: tuple[Rule, ...] = (
     missing_reports,
     replicas,
     single_copies,
+    capped_topics,
     racks,
     misplaced_topics,
     uneven_shares,

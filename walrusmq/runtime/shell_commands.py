@@ -17,7 +17,7 @@ MAX_WORD_BYTES = 3000
 END_OF_OPTIONS = "--"
 CLUSTER_COMMANDS = re.compile(
     r"walrusmq (?:produce|consume|redrive|register|put|get|nodes|clients|state|rollover|balance|doctor|bench"
-    r"|(?:topics|groups|transactions|users|acls) [a-z][a-z-]*|node (?:set|drain|remove))(?: |\Z)(?!--help\Z)"
+    r"|(?:topics|groups|transactions|users|acls) [a-z][a-z-]*|node (?:get|set|drain|remove))(?: |\Z)(?!--help\Z)"
 )
 """Matches the start of a command that takes ``--bootstrap``."""
 

@@ -37,12 +37,17 @@ class GroupRules:
         """Returns about how long this node takes to answer a heartbeat now."""
         self.image = topics.image
         self.topics = topics
-        self.max_size: int = settings.value(f"group.{group_type}.max.size")
+        self._size_setting = f"group.{group_type}.max.size"
         self.assignors = assignors
         """The assignors that members may ask for. The first is the default."""
         self._session_config = f"{group_type}.session.timeout.ms"
         self._interval_config = f"{group_type}.heartbeat.interval.ms"
         self._settings = settings
+
+    @property
+    def max_size(self) -> int:
+        """The limit on a group's members."""
+        return int(self._settings.value(self._size_setting))
 
     def timing(self, group_id: str) -> Timing:
         """Return a group's current session timeout and heartbeat interval."""
@@ -60,13 +65,18 @@ class ConsumerRules(GroupRules):
     def __init__(
         self, image: ImageState, settings: Settings, may_see: MaySee, delay_s: Callable[[], float] = lambda: 0.0
     ) -> None:
-        # Kafka's setting also accepts the names of Java classes
-        names = settings.group_consumer_assignors.lower().split(",")
-        short_names = (name.strip().rpartition(".")[2].removesuffix("assignor") for name in names)
-        assignors = {name: ASSIGNORS[name] for name in short_names if name in ASSIGNORS} or ASSIGNORS
-        super().__init__("consumer", TopicChanges(image, may_see), settings, assignors, delay_s)
+        super().__init__("consumer", TopicChanges(image, may_see), settings, ASSIGNORS, delay_s)
         self.of_share_groups = GroupRules("share", self.topics, settings, SHARE_ASSIGNORS, delay_s)
-        policy = settings.group_consumer_migration_policy.strip().lower()
+        self.read_settings()
+
+    def read_settings(self) -> None:
+        """Parse the settings for assignors and migration. The cluster's values can change while the node runs."""
+        # Kafka's setting also accepts the names of Java classes
+        names = self._settings.group_consumer_assignors.lower().split(",")
+        short_names = (name.strip().rpartition(".")[2].removesuffix("assignor") for name in names)
+        self.assignors = {name: ASSIGNORS[name] for name in short_names if name in ASSIGNORS} or ASSIGNORS
+
+        policy = self._settings.group_consumer_migration_policy.strip().lower()
         self.may_upgrade = policy in ("bidirectional", "upgrade")
         self.may_downgrade = policy in ("bidirectional", "downgrade")
         self.may_mix = policy != "disabled"

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
-from walrusmq.broker.metadata.members import min_insync, possible_replicas
+from walrusmq.broker.metadata.members import USUAL_REPLICAS, min_insync, possible_replicas
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.placement.survey import Survey, survey
@@ -148,6 +148,8 @@ class ReplicaCounts:
     """The topics that can't be fully written or read. They are a subset of ``lacking_topics``."""
     single_copy_topics: dict[str, None] = field(default_factory=dict)
     """The topics with a partition that is meant to have only one replica."""
+    asked_replicas: dict[str, int] = field(default_factory=dict)
+    """For the users' topics: an explicit replication factor, or else ``min.insync.replicas``, if above 1."""
     held_segments: Counter[int] = field(default_factory=Counter)
     """How many segments each node has a replica of: open segments, and sealed ones that aren't empty."""
     placement: Survey = field(default_factory=Survey)
@@ -180,6 +182,9 @@ def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCou
             yield
         if 1 in by_factor:
             counts.single_copy_topics[topic.name] = None
+        asked = max(factor or min(config.min_insync_replicas or 1, USUAL_REPLICAS) for factor in by_factor)
+        if asked > 1 and not config.is_reserved:
+            counts.asked_replicas[topic.name] = asked
         for wanted, sums in by_factor.items():
             placed.update({holders: segments for holders, (segments, _) in sums.items()})
             _count_sealed(counts, image, topic, sums, possible_replicas(image, wanted))

@@ -33,6 +33,10 @@ async def add_replicas(
     async def counted(topics: Collection[str]) -> SomeTopics:
         return SomeTopics(names=await some_of(topics), total=len(topics))
 
+    async def asking_for_more_than(node_count: int) -> SomeTopics:
+        topics = node.slicer.each(counts.asked_replicas.items())
+        return await counted([name async for name, asked in topics if asked > node_count])
+
     survey = counts.placement
     for details in response.details:
         details.copies = counts.held_segments[details.node_id]
@@ -55,6 +59,8 @@ async def add_replicas(
         unavailable_topic_count=len(counts.unavailable_topics),
         single_copy_topics=await some_of(counts.single_copy_topics),
         single_copy_topic_count=len(counts.single_copy_topics),
+        capped_topics=await asking_for_more_than(len(node.image.nodes)),
+        topics_needing_all=await asking_for_more_than(len(node.image.nodes) - 1),
     )
 
     response.copies.placement = PlacementDetails(

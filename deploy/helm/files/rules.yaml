@@ -254,6 +254,14 @@ groups:
     annotations:
       summary: Node {{ $labels.node_id }} can't reach node {{ $labels.peer_id }}.
       description: Check firewalls, routes and the MTU between them. Stop no node until then.
+  - alert: WalrusNodesDiffer
+    expr: max by (job, capability) (walrus_nodes_differ{job=~"walrusmq(-cluster)?"}) == 1 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodesDiffer"}
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: The nodes differ in {{ $labels.capability }}.
+      description: '`walrusmq doctor` names the nodes, and `walrusmq node get` shows their settings.'
   - alert: WalrusConsumerGroupLagUnknown
     expr: walrus_consumergroup_unknown_lag_partitions{job=~"walrusmq(-cluster)?"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusConsumerGroupLagUnknown"}
     for: 10m

@@ -26,6 +26,8 @@ class JoinClusterRequest:
     advertised_host: str = field(String, "0+", tag=0)
     """The host of the node's ``advertised.listener``, if that is set."""
     advertised_port: int = field(Uint16, "0+", tag=1)
+    absent_protections: list[str] = field(Array(String), "0+", tag=10)
+    """As in the profile that a new node would register. Checking them now leaves no trace of a refused node."""
 
 
 @struct
@@ -45,7 +47,8 @@ class JoinClusterResponse:
 
     NOT_CONTROLLER: ask ``controller_id`` (-1: unknown, try later), which is among the members.
     DUPLICATE_BROKER_REGISTRATION: the id is another node's. INCONSISTENT_CLUSTER_ID: the data folder is another
-    cluster's. UNSUPPORTED_VERSION: the cluster needs a newer version of WalrusMQ.
+    cluster's. UNSUPPORTED_VERSION: the cluster needs a newer version of WalrusMQ. INVALID_CONFIG: the node lacks a
+    protection that all members have.
     """
 
     error_code: int = field(Int16, "0+")

@@ -257,7 +257,8 @@ def test_every_setting_is_described_and_static_ones_are_read_only() -> None:
 def test_the_same_settings_are_dynamic_as_in_kafka() -> None:
     kafkas = {name for name, setting in SETTINGS.items() if setting.is_kafkas}
     configs = Asker().ask(NODE, "7")[1]
-    assert {name for name in kafkas if not configs[name].read_only} == kafkas & CHANGEABLE_IN_KAFKA
+    only_here = {"offsets.retention.minutes"}  # a restart of one node cannot lower it
+    assert {name for name in kafkas if not configs[name].read_only} == kafkas & CHANGEABLE_IN_KAFKA | only_here
 
 
 def test_a_setting_shows_its_value_and_the_default_behind_it() -> None:

@@ -101,15 +101,35 @@ async def test_a_command_that_is_left_in_a_service_file_never_goes_back_in_time(
         ({}, True, {"retention.ms": "-1"}),
     ],
 )
-async def test_topics_keep_the_old_nodes_defaults(tmp_path, given, is_earlier, configs):
+async def test_topics_keep_the_old_nodes_defaults_from_before_level_9(tmp_path, given, is_earlier, configs):
     settings = {**QUICK, "remote_storage_url": url_of(tmp_path), "log_retention_ms": -1, "log_segment_bytes": 5_000_000}
-    async with running_node(tmp_path / "old", **settings) as old, await Wire.to(old) as wire:
+    async with running_node(tmp_path / "old", feature_level_max=8, **settings) as old, await Wire.to(old) as wire:
         await create_topic(wire, "t")
         await put([old], "t", b"from 1970")
     if is_earlier:
         as_an_earlier_release_wrote_them(tmp_path)
     async with restored_node(tmp_path, **given) as new:
         assert new.image.topics_by_name["t"].configs == configs
+
+
+@pytest.mark.parametrize(
+    ("given", "segment_bytes"),
+    [({}, 5_000_000), ({"log_retention_ms": 1000, "log_segment_bytes": 7_000_000}, 7_000_000)],
+)
+async def test_topics_keep_the_old_nodes_defaults(tmp_path, given, segment_bytes):
+    settings = {**QUICK, "remote_storage_url": url_of(tmp_path), "log_retention_ms": -1, "log_segment_bytes": 5_000_000}
+    async with (
+        running_node(tmp_path / "old", default_replication_factor=3, **settings) as old,
+        await Wire.to(old) as wire,
+    ):
+        await create_topic(wire, "t")
+        await put([old], "t", b"from 1970")
+
+    for _ in ("restore", "restart"):
+        async with restored_node(tmp_path, **given) as new:
+            config = new.led.get("t", 0).config
+            assert (config.retention_ms, config.segment_bytes) == (-1, segment_bytes)
+            assert not new.settings.is_given("default.replication.factor")
 
 
 async def test_a_cluster_that_an_earlier_release_restored_continues_its_line(tmp_path):

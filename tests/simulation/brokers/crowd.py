@@ -37,12 +37,19 @@ class Crowd(Client):
     """An idempotent producer that writes to all partitions of one topic, with one request for each leader."""
 
     def __init__(
-        self, world: BrokerWorld, topic: str, partitions: int, configs: Mapping[str, str] = {}, padding_bytes: int = 0
+        self,
+        world: BrokerWorld,
+        topic: str,
+        partitions: int,
+        configs: Mapping[str, str] = {},
+        padding_bytes: int = 0,
+        age_ms: int = 0,
     ) -> None:
         super().__init__(world, topic)
         self.partition_count = partitions
         self._configs = [CreatableTopicConfig(name=name, value=value) for name, value in configs.items()]
         self._padding_bytes = padding_bytes
+        self._age_ms = age_ms
         self.waiting: dict[int, tuple[Sent, bytes]] = {}
         """By partition, the batches that aren't acknowledged yet."""
         self._id = -1
@@ -66,7 +73,7 @@ class Crowd(Client):
         for index in range(self.partition_count):
             sent = self.checks.records.new((self.name, index), self.name)
             key = self.chance.randbytes(self._padding_bytes) if self._padding_bytes else None
-            record = batch.Record(0, self.world.clients.now_ms(), key, sent.mark.encode())
+            record = batch.Record(0, self.world.clients.now_ms() - self._age_ms, key, sent.mark.encode())
             self.waiting[index] = sent, batch.encode_batch([record], producer=producer)
         while self.waiting:
             await asyncio.gather(*(self._send(host, indexes) for host, indexes in (await self._leaders()).items()))

@@ -1,18 +1,20 @@
-"""``walrusmq node``: drain a node, remove it from its cluster, or recover one after the majority was lost for good."""
+"""``walrusmq node``: show and change the settings of nodes, and drain, remove or recover one."""
 
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
-from walrusmq.cli.nodes.listing import walrusmq_nodes
+from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, Group, json_option, show_result, tell
-from walrusmq.findings.cluster import UP
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.findings.cluster import UP, replicas_warning
 from walrusmq.findings.placement import removal_warning
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
@@ -52,10 +54,27 @@ node_id = click.argument("node_id", type=int, metavar="ID")
 
 @click.group("node", cls=Group)
 def node() -> None:
-    """Change the settings of nodes, or drain, remove or recover one.
+    """Show or change settings, or drain, remove or recover a node.
 
     `walrusmq nodes` shows the nodes with their ids.
     """
+
+
+@node.command("get")
+@click.argument("names", metavar="[SETTING]...", nargs=-1)
+@click.option("--all", "shows_defaults", is_flag=True, help="Also show the defaults.")
+@json_option
+@bootstrap_option
+async def get(names: tuple[str, ...], shows_defaults: bool, as_json: bool, bootstrap: str) -> None:
+    """Show a running cluster's settings, and where its nodes differ.
+
+    Secrets are hidden.
+    """
+    from walrusmq.cli.nodes.settings import show_settings
+    from walrusmq.client.admin.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        await show_settings(admin, names, shows_defaults=shows_defaults, as_json=as_json)
 
 
 @node.command("set", examples=SET_EXAMPLES, context_settings={"ignore_unknown_options": True})
@@ -121,10 +140,12 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 @click.option(
     "--lose-records", is_flag=True, help="Remove a dead node even if it has the only replica of some records."
 )
-@click.option("--force", is_flag=True, expose_value=False, help="Has no effect: a live node can be removed without it.")
+@click.option(
+    "--yes", "--force", "yes", is_flag=True, help="Don't ask if topics would lose replicas. Scripts aren't asked."
+)
 @json_option
 @destructive_bootstrap_option
-async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str) -> None:
+async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, bootstrap: str) -> None:
     """Remove a node from its cluster for good.
 
     Its id isn't used again. A live node first copies its data to the others, and stops by itself. Interrupt this
@@ -132,11 +153,11 @@ async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str
     """
     from walrusmq.client.admin.admin import Admin
 
+    request = UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records)
+    may_ask = not (yes or as_json) and _was_typed()
     try:
         async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
-            await remove_node(
-                UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records), admin, as_json=as_json
-            )
+            await remove_node(request, admin, as_json=as_json, may_ask=may_ask)
     except asyncio.CancelledError:  # by a signal
         click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
         raise
@@ -169,14 +190,36 @@ def recover(
     return recover(data_dir, config, lost, is_moved=moved, is_sure=yes, as_json=as_json)
 
 
-async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool) -> None:
+def _was_typed() -> bool:
+    """Whether a person has started this command on a terminal.
+
+    A script inherits its user's terminal too. But only a typed command leads the terminal's foreground process group.
+    """
+    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
+        return False
+
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpid()
+    except OSError:  # no shell controls this terminal
+        return True
+    except AttributeError:  # Windows has no process groups, so it could be a script
+        return False
+
+
+async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool, may_ask: bool = False) -> None:
     """Ask until the node is removed, and show the progress. Raises Failed."""
     node_id = request.broker_id
-    nodes = await walrusmq_nodes(admin)
+    cluster = await walrusmq_cluster(admin, include_copies=True)
+    nodes = {node.node_id: node for node in cluster.details}
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
+
     if caution := removal_warning(nodes[node_id], nodes.values()):
         tell(f"warning: {caution}", err=True)
+    if caution := replicas_warning(nodes[node_id], cluster):
+        tell(f"warning: {caution}", err=True)
+        if may_ask:
+            confirm(f"Remove node {node_id} anyway?")
 
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
     reported = ""

@@ -94,17 +94,24 @@ async def described(admin: Admin) -> DescribeClusterResponse:
 
 
 async def walrusmq_nodes(admin: Admin, asked: int | None = None) -> dict[int, NodeDetails]:
-    """The nodes by id, as reported by node ``asked``, or by any node if that is None.
+    """The nodes of `walrusmq_cluster`, by id."""
+    return {node.node_id: node for node in (await walrusmq_cluster(admin, asked)).details}
 
-    Raises Failed unless the cluster is WalrusMQ.
+
+async def walrusmq_cluster(
+    admin: Admin, asked: int | None = None, *, include_copies: bool = False
+) -> DescribeClusterResponse:
+    """The cluster as reported by node ``asked``, or by any node if that is None. Raises Failed unless it is WalrusMQ.
 
     Each command that needs WalrusMQ calls this first, because its requests mean something else to Kafka. There,
     removing a node unregisters a live broker, and a rollover cancels a reassignment.
     """
-    cluster = await _ask_for_details(admin, DescribeClusterRequest(include_details=True), asked)
+    cluster = await _ask_for_details(
+        admin, DescribeClusterRequest(include_details=True, include_copies=include_copies), asked
+    )
     if not cluster.details:
         raise Failed("this command needs WalrusMQ, and the broker is another kind, such as Kafka: use that one's tools")
-    return {node.node_id: node for node in cluster.details}
+    return cluster
 
 
 async def _ask_for_details(

@@ -8,7 +8,7 @@ import click
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.cli.output.terminal import one_line
-from walrusmq.cli.parsing.commands import json_option
+from walrusmq.cli.parsing.commands import json_option, tell
 from walrusmq.cli.serve.settings_command import settings_command
 
 UNSET = "(unset)"
@@ -23,6 +23,8 @@ def config(settings: Settings, as_json: bool) -> None:
     you have set come first.
     """
     click.echo(_as_json(settings) if as_json else _as_table(settings))
+    if not as_json:
+        tell("A running cluster may use other values: `walrusmq node get` shows them.", err=True)
 
 
 def _as_table(settings: Settings) -> str:

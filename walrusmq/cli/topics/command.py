@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.output.configs import OF_TOPIC, described_configs, source_text
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import is_terminal
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, listed, show_result, tell
@@ -22,7 +23,14 @@ from walrusmq.cli.topics.replicas import (
     replicas_option,
     what_happens_next,
 )
-from walrusmq.cli.topics.setting_effects import PROTECTION, alter_configs, is_protected, readable_configs
+from walrusmq.cli.topics.setting_effects import (
+    DELETING_CONFIGS,
+    PROTECTION,
+    alter_configs,
+    is_protected,
+    readable_configs,
+    retention_lines,
+)
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
@@ -161,7 +169,7 @@ async def create(
 async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
     """Show each partition's leader, copies and offsets.
 
-    Settings that the topic overrides are listed below the partitions.
+    The retention in effect and the topic's own settings follow.
     """
     from walrusmq.client.admin.admin import Admin
 
@@ -226,20 +234,30 @@ async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any
             for partition in topic.partitions
             for first_offset, end_offset in [offsets.get(partition.partition, (None, None))]
         ],
-        "configs": await _own_configs(admin, topic.name),
+        **await _settings(admin, topic.name),
     }
 
 
-async def _own_configs(admin: Admin, topic: str) -> dict[str, str | None] | None:
-    """The configs that the topic overrides, or None if the user isn't authorized to read them."""
+async def _settings(admin: Admin, topic: str) -> dict[str, Any]:
+    """The topic's own configs, and those in effect that delete records. Both are None if the user may not read them."""
+    from walrusmq.client.configs import TOPIC
+
     try:
-        configs = await admin.describe_configs(topic)
+        configs = await described_configs(admin, TOPIC, topic)
     except BrokerError as error:
         if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
         tell(f"the settings of {topic} aren't shown: they need the right DESCRIBE_CONFIGS", err=True)
-        return None
-    return {config.name: config.value for config in configs.values() if not config.is_default}
+        return {"configs": None, "retention": None}
+
+    return {
+        "configs": {config.name: config.value for config in configs if source_text(config.config_source) == OF_TOPIC},
+        "retention": {
+            config.name: {"value": config.value, "source": source_text(config.config_source)}
+            for config in configs
+            if config.name in DELETING_CONFIGS and config.value is not None
+        },
+    }
 
 
 async def _records(admin: Admin, details: dict[str, Any]) -> int:
@@ -273,6 +291,8 @@ def _show(details: dict[str, Any], record_count: int, replication: Replication) 
 
     if replication.is_worth_telling:
         tell(str(replication))
+    for line in retention_lines(details["retention"] or {}):
+        tell(line)
     for name, value in (details["configs"] or {}).items():
         tell(f"{name}={value}")
 

@@ -45,6 +45,28 @@ def is_compacted(configs: Configs) -> bool:
     return "compact" in configs.get(POLICY, "")
 
 
+def retention_lines(described: Mapping[str, Mapping[str, str]]) -> list[str]:
+    """Say what a topic keeps. ``described`` has the value and the source of each of the `DELETING_CONFIGS`."""
+    if not DELETING_CONFIGS.issubset(described):
+        return []
+
+    configs = {name: each["value"] for name, each in described.items()}
+    sources = {name: each["source"] for name, each in described.items()}
+    policy = f"cleanup policy: {configs[POLICY] or 'none'} ({sources[POLICY]})"
+    if "delete" not in configs[POLICY]:
+        return [policy, "retention: no limit with this policy"]
+
+    retention_ms = int(configs[RETENTION_MS])
+    retention = f"retention: {'forever' if retention_ms < 0 else _age_text(retention_ms)} ({sources[RETENTION_MS]})"
+    if (retention_bytes := int(configs[RETENTION_BYTES])) >= 0:
+        retention += f", up to {retention_bytes:,} bytes in each partition ({sources[RETENTION_BYTES]})"
+    return [policy, retention]
+
+
+def _age_text(age_ms: float) -> str:
+    return duration_text(age_ms / 1000) if age_ms >= 1000 else f"{age_ms}ms"
+
+
 async def alter_configs(admin: Admin, topic: str, changes: Mapping[str, str | None]) -> None:
     """Change a topic's settings, and warn if it keeps fewer records from now on."""
     if DELETING_CONFIGS.isdisjoint(changes):
@@ -74,8 +96,7 @@ def _losses(before: Configs, after: Configs) -> list[str]:
 
     retention_ms = _limit(after, RETENTION_MS)
     if retention_ms < _limit(before, RETENTION_MS):
-        age = duration_text(retention_ms / 1000) if retention_ms >= 1000 else f"{retention_ms}ms"
-        losses.append(f"records that are older than {age}")
+        losses.append(f"records that are older than {_age_text(retention_ms)}")
 
     retention_bytes = _limit(after, RETENTION_BYTES)
     if retention_bytes < _limit(before, RETENTION_BYTES):

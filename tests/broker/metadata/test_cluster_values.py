@@ -1,0 +1,270 @@
+"""The cluster's value of a setting follows what its members state, and a forgotten setting deletes nothing."""
+
+from itertools import permutations
+
+import pytest
+
+from walrusmq.broker.assembly.cluster_settings import adopt_settings
+from walrusmq.broker.metadata.capabilities import CODECS_EXTRA, SCHEMAS_EXTRA
+from walrusmq.broker.metadata.command_encoding import encode_command
+from walrusmq.broker.metadata.commands import (
+    CreateTopic,
+    EndSession,
+    NamedValue,
+    NewPartition,
+    RegisterNode,
+    ResourceType,
+    SetConfigs,
+    SetFeatureLevel,
+    UnregisterNode,
+)
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.profiles import SetProfile
+from walrusmq.broker.metadata.refusals import ProtectionMissing
+from walrusmq.broker.placement.leaders import willing_nodes
+from walrusmq.broker.settings import SETTINGS, Settings, differences
+from walrusmq.broker.settings.profile import profile_of
+from walrusmq.broker.settings.scopes import Scope
+
+RETENTION = "log.retention.ms"
+FOREVER = {RETENTION: "-1"}
+HOUR = {RETENTION: "3600000"}
+WEEK = {RETENTION: "604800000"}
+#: For each setting that deletes or guards data: a value that keeps less, and one that keeps more.
+LESS_AND_MORE = {
+    RETENTION: ("1000", "-1"),
+    "log.retention.bytes": ("1000", "-1"),
+    "log.local.retention.ms": ("0", "-2"),
+    "log.local.retention.bytes": ("0", "-2"),
+    "log.cleanup.policy": ("compact,delete", "compact"),
+    "log.cleaner.delete.retention.ms": ("1", "999999999"),
+    "log.cleaner.min.compaction.lag.ms": ("0", "1000"),
+    "log.cleaner.max.compaction.lag.ms": ("1", str(2**63 - 1)),
+    "log.remote.storage.enable": ("false", "true"),
+    "offsets.retention.minutes": ("1", "99999"),
+    "producer.id.expiration.ms": ("1", "999999999"),
+    "transactional.id.expiration.ms": ("1", "999999999"),
+    "remote.storage.delete.delay.ms": ("0", "999999999"),
+    "remote.snapshot.count": ("1", "100"),
+    "topic.deletion.protection": ("false", "true"),
+    "delete.topic.enable": ("true", "false"),
+    "unclean.leader.election.enable": ("true", "false"),
+}
+
+
+class Members:
+    """An image with each member's settings. Every command is encoded, and followed by a snapshot."""
+
+    def __init__(self, *given):
+        self.image = ClusterImage()
+        self.settings = {}
+        for node_id, each in enumerate(given, 1):
+            self.start(node_id, each)
+
+    def apply(self, command):
+        self.image.apply_entry(self.image.applied_index + 1, 1, encode_command(command, self.image.feature_level))
+        self.image.load(self.image.snapshot())
+        for node_id in self.image.nodes:
+            adopt_settings(self.settings[node_id], self.image, node_id)
+
+    def start(self, node_id, given, without=None):
+        self.settings[node_id] = Settings.load(given)
+        profile = profile_of(self.settings[node_id])
+        profile.capabilities = [each for each in profile.capabilities if each.name != without]
+        self.apply(RegisterNode(node_id=node_id, profile=profile))
+
+    def upgrade(self, order):
+        self.apply(SetFeatureLevel(level=9))
+        for node_id in order:
+            self.about(SetProfile, node_id, profile=profile_of(self.settings[node_id]))
+
+    def about(self, kind, node_id, **fields):
+        self.apply(kind(node_id=node_id, incarnation=self.image.nodes[node_id].incarnation, **fields))
+
+    def texts(self, name):
+        return [self.settings[node_id].text(name) for node_id in self.image.nodes]
+
+    def all_use(self, given):
+        return all(set(self.texts(name)) == {text} for name, text in given.items())
+
+    def advice(self, node_id):
+        settings = self.settings[node_id]
+        found = *differences.unapplied_values(node_id, settings), *differences.unstated_values(self.image, settings)
+        return " ".join(finding.advice for finding in found)
+
+
+def founded(founder, *others):
+    members = Members(founder)
+    members.upgrade([1])
+    for node_id, given in enumerate(others, 2):
+        members.start(node_id, given)
+    return members
+
+
+def test_the_founders_forever_stays_after_its_removal():
+    members = founded(FOREVER, {}, {})
+    assert members.all_use(FOREVER)
+    members.about(UnregisterNode, 1)
+    assert members.all_use(FOREVER)
+
+
+def test_the_founders_hour_applies_to_nodes_that_state_nothing():
+    members = founded(HOUR, {}, {})
+    assert members.all_use(HOUR)
+    assert not members.advice(2)
+
+
+def test_a_new_nodes_hour_gets_only_a_warning():
+    members = founded({}, {}, HOUR)
+    assert members.all_use(WEEK)
+    assert "`walrusmq node set log.retention.ms 3600000`" in members.advice(3)
+
+
+def test_a_single_node_keeps_the_forever_that_it_has_forgotten_and_warns_at_each_start():
+    members = founded(FOREVER)
+    for _ in range(2):
+        members.start(1, {})
+        assert members.all_use(FOREVER)
+        assert "`walrusmq node set log.retention.ms 604800000`" in members.advice(1)
+
+
+def test_a_single_node_without_its_hour_returns_to_the_default():
+    members = founded(HOUR)
+    members.start(1, {})
+    assert members.all_use(WEEK)
+    assert not members.advice(1)
+
+
+@pytest.mark.parametrize("order", list(permutations([1, 2, 3])))
+@pytest.mark.parametrize(
+    ("name", "texts", "expected"),
+    [
+        (RETENTION, ("1h", "-1", None), "-1"),
+        (RETENTION, ("1h", "2h", None), "604800000"),
+        (RETENTION, ("1h", "2h", "1h"), "7200000"),
+        ("log.cleanup.policy", ("compact,delete", "compact", "compact"), "compact"),
+        ("log.cleanup.policy", (None, "compact", None), ""),
+        ("num.partitions", ("2", "5", "5"), "2"),
+        ("num.partitions", (None, "5", "5"), "1"),
+    ],
+)
+def test_an_upgrade_takes_the_value_that_keeps_most_or_else_the_oldest_members(order, name, texts, expected):
+    members = Members(*({name: text} if text else {} for text in texts))
+    members.upgrade(order)
+    members.start(4, {})
+    assert members.texts(name)[-1] == expected
+
+
+def test_nodes_keep_their_own_values_at_an_older_level():
+    members = Members(FOREVER | {"authorizer": "standard"})
+    members.apply(SetFeatureLevel(level=8))
+    members.start(2, HOUR)
+    assert members.texts(RETENTION) == ["-1", "3600000"]
+    assert b"retention" not in members.image.snapshot()
+
+
+@pytest.mark.parametrize("name", [name for name, setting in SETTINGS.items() if setting.scope is Scope.DATA])
+def test_one_member_can_keep_more_but_only_all_can_keep_less(name):
+    less, more = ({name: text} for text in LESS_AND_MORE[name])
+    members = founded(less, less, more)
+    assert members.all_use(more)
+
+    members.about(EndSession, 3)
+    members.start(1, less)
+    assert members.all_use(more)
+
+    for node_id in (3, 2, 1):
+        members.start(node_id, {})
+        assert members.all_use(more)
+
+    for node_id in (1, 2, 3):
+        assert members.all_use(more)
+        members.start(node_id, less)
+    assert members.all_use(less)
+
+
+def test_a_nodes_own_value_applies_if_it_deletes_nothing():
+    members = founded({"num.partitions": 3, "broker.rack": "a"}, {"num.partitions": 5}, {})
+    assert members.texts("num.partitions") == ["3", "5", "3"]
+    assert members.texts("broker.rack") == ["a", None, None]
+
+    members.start(1, {})
+    members.start(2, {})
+    assert members.all_use({"num.partitions": "1"})
+
+
+def test_a_value_from_run_time_wins_until_it_is_reset():
+    members = founded(FOREVER, HOUR)
+    for text, expected in (("3600000", HOUR), (None, FOREVER)):
+        members.apply(SetConfigs(resource_type=ResourceType.BROKER, configs=[NamedValue(name=RETENTION, value=text)]))
+        assert members.all_use(expected)
+        assert bool(members.advice(2)) == (text is None)
+
+
+def test_no_secret_reaches_the_metadata():
+    secrets = {name: "a-long-made-up-secret" for name, setting in SETTINGS.items() if setting.is_secret}
+    assert {SETTINGS[name].scope for name in secrets} == {Scope.NODE}
+    assert b"made-up" not in founded(secrets).image.snapshot()
+
+
+ACLS = {"authorizer": "standard"}
+LOGINS = {"listeners": "SASL_PLAINTEXT://:9092"}
+LOCAL_TOO = {"listeners": "SASL_PLAINTEXT://:9092,PLAINTEXT://localhost:9192"}
+TLS = {"listeners": "SSL://:9092"}
+
+
+@pytest.mark.parametrize(
+    ("protected", "weaker", "named"),
+    [
+        (ACLS, {}, "authorizer"),
+        (ACLS, ACLS | {"allow.everyone.if.no.acl.found": True}, "allow.everyone"),
+        (LOGINS, {}, "listeners"),
+        (LOGINS, LOCAL_TOO, "listeners"),
+        (LOGINS, LOGINS | {"gateway.listen": "9099", "gateway.security.protocol": "PLAINTEXT"}, "listeners"),
+        (LOCAL_TOO, {"listeners": "SASL_PLAINTEXT://:9092,PLAINTEXT://:9192"}, "loopback"),
+        (TLS, {}, "TLS"),
+        (TLS | {"ssl.client.auth": "required"}, TLS, "ssl.client.auth"),
+    ],
+)
+def test_only_a_returning_member_may_lack_a_protection_that_all_have(protected, weaker, named):
+    members = founded(protected, protected)
+    assert not list(differences.differing_capabilities(members.image))
+    with pytest.raises(ProtectionMissing, match=named):
+        members.start(3, weaker)
+    assert list(members.image.nodes) == [1, 2]
+
+    members.start(2, weaker)
+    assert willing_nodes(members.image) == [1, 2]
+    assert any(named in finding.what for finding in differences.differing_capabilities(members.image))
+    members.start(3, weaker)
+
+
+@pytest.mark.parametrize(
+    ("able", "unable"),
+    [
+        (LOCAL_TOO, LOGINS),
+        (LOGINS, LOGINS | {"sasl.enabled.mechanisms": "PLAIN"}),
+        ({"remote.storage.url": "file:///a"}, {}),
+        ({"remote.storage.url": "file:///a"}, {"remote.storage.url": "file:///b"}),
+    ],
+)
+def test_a_new_node_leads_only_once_it_has_what_the_cluster_uses(able, unable):
+    members = founded(able, unable, unable)
+    members.start(2, unable)
+    assert willing_nodes(members.image) == [1]
+
+    members.start(2, able)
+    assert willing_nodes(members.image) == [1, 2]
+
+
+@pytest.mark.parametrize(("extra", "topic"), [(CODECS_EXTRA, "table"), (SCHEMAS_EXTRA, "_schemas")])
+def test_an_extra_is_needed_only_if_the_cluster_uses_it(extra, topic):
+    members = founded({})
+    members.start(2, {}, without=extra)
+    assert willing_nodes(members.image) == [1, 2]
+    members.about(UnregisterNode, 2)
+
+    compacted = [NamedValue(name="cleanup.policy", value="compact")]
+    members.apply(CreateTopic(name=topic, partitions=[NewPartition(assigned=[1])], configs=compacted))
+    members.start(3, {}, without=extra)
+    assert willing_nodes(members.image) == [1]

@@ -1,0 +1,104 @@
+"""Running nodes with different settings: what they delete, refuse and log."""
+
+import logging
+
+import pytest
+from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import members, put, roll
+from support.timing.long_leases import LONG_LEASES
+from support.waiting import until
+
+from walrusmq import Admin
+from walrusmq.broker.cluster.errors import JoinRefused
+from walrusmq.broker.partitions.deletion_log import MAX_LINES_OF_TOPIC
+
+
+def joining(folder, founder, **given):
+    return running_node(folder, join="{}:{}".format(*founder.internal_address), **LONG_LEASES, **given)
+
+
+async def write_history(node, partitions=1, **configs):
+    """Each partition gets a sealed segment with two records that are years old."""
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "ledger", partitions, **configs)
+    for index in range(partitions):
+        await put([node], "ledger", b"a", b"b", partition=index)
+        await roll([node], "ledger", node.node_id, index)
+
+
+async def start_after_retention(node):
+    await node.partitions.retention.apply()
+    return node.led.get("ledger", 0).log_start_offset
+
+
+@pytest.mark.parametrize("given", [{}, {"log_retention_ms": "1h"}])
+async def test_a_new_leader_keeps_the_founders_history(tmp_path, caplog, given):
+    async with running_node(tmp_path / "1", log_retention_ms="forever", **LONG_LEASES) as one:
+        await write_history(one)
+        async with joining(tmp_path / "2", one, **given) as two:
+            await until(lambda: one.cluster.is_connected(2))
+            await roll([one, two], "ledger", 2)
+            assert await start_after_retention(two) == 0
+
+    assert ("`walrusmq node set log.retention.ms 3600000`" in caplog.text) == bool(given)
+
+
+async def test_a_restart_deletes_more_only_if_it_says_so(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "walrusmq")
+    async with running_node(tmp_path, log_retention_ms="forever") as node:
+        await write_history(node)
+
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        assert await start_after_retention(node) == 0
+        assert (await admin.describe_configs("ledger"))["retention.ms"].value == "-1"
+    assert "the cluster keeps log.retention.ms=-1" in caplog.text
+
+    async with running_node(tmp_path, log_retention_ms="7d") as node:
+        assert await start_after_retention(node) == 2
+    assert "ledger-0: retention deleted offsets 0 to 1, because log.retention.ms is 604800000 (flag" in caplog.text
+
+
+async def test_deletions_are_logged_within_a_budget(tmp_path, caplog, monkeypatch):
+    caplog.set_level(logging.INFO, "walrusmq")
+    monkeypatch.setattr("walrusmq.runtime.log_budget.SUMMED_S", 1000)
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        await write_history(node, MAX_LINES_OF_TOPIC + 2, retention_ms="-1")
+        await admin.alter_configs("ledger", {"retention.bytes": "0"})
+        await until(lambda: all(partition.config.retention_bytes == 0 for partition in node.led))
+        await node.partitions.retention.apply()
+
+    assert caplog.text.count("offsets 0 to 1, because the topic has retention.bytes=0") == MAX_LINES_OF_TOPIC
+    assert "2 more deletions by retention in the last 1000 s: ledger (2)" in caplog.text
+
+
+async def test_a_running_leader_follows_a_value_that_a_new_node_brings(tmp_path):
+    async with running_node(tmp_path / "1", **LONG_LEASES) as one:
+        await write_history(one)
+        async with joining(tmp_path / "2", one, log_retention_ms="forever"):
+            await until(lambda: 2 in one.image.nodes)
+            assert await start_after_retention(one) == 0
+
+
+async def test_a_node_without_the_authorizer_is_refused_and_leaves_no_trace(tmp_path):
+    secret = {"cluster_secret": "a made-up secret for this test"}
+    async with running_node(tmp_path / "1", authorizer="standard", **secret, **LONG_LEASES) as one:
+        with pytest.raises(JoinRefused, match="authorizer"):
+            async with joining(tmp_path / "2", one, **secret):
+                pass
+        assert members(one) == {1}
+
+        async with joining(tmp_path / "2", one, authorizer="standard", **secret) as two:
+            assert two.node_id == 2
+
+
+async def test_a_node_without_a_listener_gets_no_partitions_and_says_so(tmp_path, caplog):
+    outside = {"listeners": "OUTSIDE://127.0.0.1:0", "listener_security_protocol_map": "OUTSIDE:PLAINTEXT"}
+    async with (
+        running_node(tmp_path / "1", **outside, **LONG_LEASES) as one,
+        joining(tmp_path / "2", one) as two,
+        await Wire.to(two) as wire,
+    ):
+        await create_topic(wire, "orders", 4)
+        assert two.image.led_counts == {1: 4}
+
+    assert "node 2 gets no partitions to lead, because it lacks the listener OUTSIDE" in caplog.text

@@ -1,0 +1,124 @@
+"""``walrusmq node get``: the settings of a running cluster, and where its nodes differ."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import click
+
+from walrusmq.broker.settings import SETTINGS
+from walrusmq.broker.settings.scopes import Scope
+from walrusmq.broker.settings.sources import KAFKAS_NAMES, is_secret_name, unknown_setting
+from walrusmq.broker.settings.value_types import HIDDEN
+from walrusmq.cli.nodes.listing import walrusmq_nodes
+from walrusmq.cli.output.configs import AT_START, DEFAULT, described_configs, source_text
+from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.output.tables import show_table
+from walrusmq.cli.parsing.commands import Failed, tell
+from walrusmq.client.admin.admin import Admin
+from walrusmq.client.configs import BROKER
+from walrusmq.client.errors import ClientError
+from walrusmq.findings.cluster import UP
+from walrusmq.protocol.messages.describe_cluster import NodeDetails
+from walrusmq.protocol.messages.describe_configs import DescribeConfigsResourceResult
+
+_URL_WITH_LOGIN = re.compile(r"://[^@?]*+[@?]")
+
+
+class NodeValue(NamedTuple):
+    """A setting on one node."""
+
+    value: str | None
+    source: str
+    started_with: str | None
+    """The value from the node's start, if another one applies."""
+
+
+Values = dict[NodeValue, list[int]]
+"""The values of one setting, each with the nodes that have it."""
+
+
+async def show_settings(admin: Admin, names: Sequence[str], *, shows_defaults: bool, as_json: bool) -> None:
+    """Print these settings, or else all. Raises Failed."""
+    nodes = await walrusmq_nodes(admin)
+    found = await _collect(admin, nodes)
+
+    names = [KAFKAS_NAMES.get(name, name) for name in names]
+    for name in names:
+        if name not in found:
+            raise Failed(str(unknown_setting(name, None, SETTINGS)))
+    if not names:
+        names = [name for name in SETTINGS if name in found and (shows_defaults or _is_worth_showing(found[name]))]
+        names.sort(key=lambda name: (_scope(name) is Scope.NODE, name))
+
+    if as_json:
+        click.echo(json.dumps({name: _as_json(name, found[name]) for name in names}, indent=2))
+        return
+
+    rows = [_row(name, value, ids, len(nodes)) for name in names for value, ids in found[name].items()]
+    show_table(("SETTING", "NODES", "VALUE", "SOURCE"), rows, key_columns=2)
+
+
+async def _collect(admin: Admin, nodes: Mapping[int, NodeDetails]) -> dict[str, Values]:
+    reachable = {node.node_id for node in (await admin.describe_cluster()).nodes}
+    answers = await asyncio.gather(*(_ask(admin, node, reachable) for node in nodes.values()))
+
+    found: dict[str, Values] = {}
+    for node_id, configs in zip(nodes, answers, strict=True):
+        for config in configs:
+            found.setdefault(config.name, {}).setdefault(_node_value(config), []).append(node_id)
+
+    if not found:
+        raise Failed("no node has shown its settings")
+    return found
+
+
+async def _ask(admin: Admin, node: NodeDetails, reachable: set[int]) -> list[DescribeConfigsResourceResult]:
+    """A node's configs. If it doesn't give them, this says why and returns none."""
+    if node.state not in UP:
+        why = f"it is {node.state}"
+    elif node.node_id not in reachable and len(reachable) > 1:
+        why = "it lacks the listener that this command uses"
+    else:
+        asked = node.node_id if len(reachable) > 1 else None  # the only broker may be a gateway, which forwards
+        try:
+            return await described_configs(admin, BROKER, str(node.node_id), asked)
+        except ClientError as error:
+            why = explained(error)
+
+    tell(f"warning: node {node.node_id} isn't shown: {why}", err=True)
+    return []
+
+
+def _node_value(config: DescribeConfigsResourceResult) -> NodeValue:
+    source = source_text(config.config_source)
+    texts = [synonym.value or "" for synonym in config.synonyms]
+    if config.is_sensitive or is_secret_name(config.name) or any(map(_URL_WITH_LOGIN.search, texts)):
+        return NodeValue(None if source == DEFAULT else HIDDEN, source, None)
+
+    at_start = [synonym.value for synonym in config.synonyms if source_text(synonym.source) == AT_START]
+    is_replaced = at_start and at_start[-1] != config.value
+    return NodeValue(config.value, source, at_start[-1] if is_replaced else None)
+
+
+def _is_worth_showing(values: Values) -> bool:
+    return any(value.source != DEFAULT or value.started_with is not None for value in values)
+
+
+def _scope(name: str) -> Scope:
+    return SETTINGS[name].scope if name in SETTINGS else Scope.NODE
+
+
+def _as_json(name: str, values: Values) -> dict[str, object]:
+    return {"scope": _scope(name).value, "values": [{"nodes": ids, **value._asdict()} for value, ids in values.items()]}
+
+
+def _row(name: str, value: NodeValue, node_ids: list[int], node_count: int) -> tuple[str, ...]:
+    nodes = "all" if len(node_ids) == node_count else ",".join(map(str, node_ids))
+    text = "(unset)" if value.value is None else value.value or "(empty)"
+    remark = "" if value.started_with is None else f", in place of {value.started_with}"
+    return name, nodes, text, value.source + remark
