@@ -31,7 +31,7 @@ REPLICA_COUNTS = (
     "transaction.state.log.replication.factor",
 )
 
-_NUMBERED_HOST = re.compile(r"([a-zA-Z][\w-]*?)([0-9]{1,3})([a-zA-Z_-]*)(\..+)?")
+_NUMBERED_HOST = re.compile(r"\A([a-zA-Z][\w-]{0,255}?)([0-9]{1,3})([a-zA-Z_-]*+)(\..+)?")
 
 
 class NumberedHost(NamedTuple):
