@@ -31,7 +31,7 @@ from walrusmq.protocol.features import Feature
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
 from walrusmq.runtime.log_budget import LogInterval
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -41,8 +41,12 @@ CHECK_EVERY_S = 0.25
 DROPS_CHECK_S = 0.1
 QUICK_CHECK_S = 0.01
 """How soon a leaving node notices that the whole cluster stops."""
-HAND_OVERS_AT_ONCE = 25
-"""They share requests and syncs. With more, each partition's producers would wait longer."""
+SMALLEST_ROUND = 8
+LARGEST_ROUND = 50
+"""How many partitions are handed over together. They share requests and syncs, but their producers wait longer."""
+LONGEST_REST_S = 0.2
+PACED_FRACTION = 0.8
+"""The part of the time limit that the hand-overs may be spread over."""
 HAND_OVER_S = 2.0
 """How long one round of hand-overs or drops is waited for."""
 NO_MAJORITY_S = 5.0
@@ -88,6 +92,20 @@ def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterIm
     return count
 
 
+def plan_round(partitions: int, took_s: float, left_s: float) -> tuple[float, int]:
+    """The rest before the next round of hand-overs, and its size, if the last round took ``took_s``.
+
+    Clients catch up during a rest. When time is short, the rests go first, and then the rounds grow.
+    """
+    if left_s <= 0:
+        return 0.0, LARGEST_ROUND
+
+    spare_s = left_s * SMALLEST_ROUND / partitions - took_s
+    if spare_s >= 0:
+        return min(spare_s, 2 * took_s, LONGEST_REST_S), SMALLEST_ROUND
+    return 0.0, min(math.ceil(partitions * took_s / left_s), LARGEST_ROUND)
+
+
 def _priority(partition: Partition) -> tuple[bool, float]:
     """A partition with one replica and records ranks high, because it can't fail over."""
     if partition.followers is not None:
@@ -107,6 +125,7 @@ class Drain:
         self._ahead: set[int] = set()
         """The nodes that began to drain before this one, and are still draining. They may stop at any moment."""
         self._obstacle = "it still leads partitions"
+        self._paced_until_s = math.inf
 
     async def leave(self, limit_s: float) -> None:
         """Return when the node has left, when that has become pointless, or after the limit."""
@@ -135,6 +154,7 @@ class Drain:
 
     async def _race(self, limit_s: float, *coroutines: Coroutine[None, None, None]) -> None:
         """Run the coroutines until one has ended. Raises TimeoutError."""
+        self._paced_until_s = self._parts.awake.monotonic() + PACED_FRACTION * limit_s
         tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
         try:
             async with self._parts.awake.timeout(limit_s):
@@ -194,10 +214,20 @@ class Drain:
     async def _hand_over(self, partitions: list[Partition]) -> None:
         """Each partition takes records until its turn has come. One that is stuck doesn't hold up the rest."""
         rollovers = self._partitions.rollovers
-        for some in batches(partitions, HAND_OVERS_AT_ONCE):
-            begun = [rollovers.begin(partition, RolloverReason.DRAIN) for partition in some if not partition.is_gone]
-            if begun:
+        clock = self._parts.awake
+        produce_requests = self._parts.metrics.produce_requests()
+        count = SMALLEST_ROUND
+        while partitions:
+            began_s = clock.monotonic()
+            some = [partition for partition in partitions[:count] if not partition.is_gone]
+            if begun := [rollovers.begin(partition, RolloverReason.DRAIN) for partition in some]:
                 await asyncio.wait(begun, timeout=rollovers.scaled_timeout_s(HAND_OVER_S))
+
+            if partitions := partitions[count:]:
+                now_s = clock.monotonic()
+                rest_s, count = plan_round(len(partitions), now_s - began_s, self._paced_until_s - now_s)
+                if self._parts.metrics.produce_requests() > produce_requests:
+                    await asyncio.sleep(rest_s)
 
     async def _wait_until_dropped(self) -> None:
         """Wait for as long as the leaders make progress."""

@@ -39,7 +39,7 @@ class Drops:
         self._led = led
         self._rollovers = rollovers
         self._is_connected = is_connected
-        self._requested: dict[PartitionKey, None] = {}
+        self._requested: dict[PartitionKey, Drop] = {}
         self._proposals: WorkQueue[None] = WorkQueue(self._propose_next, 1, logger, "dropping followers")
 
     async def stop(self) -> None:
@@ -48,10 +48,10 @@ class Drops:
 
     def request(self, key: PartitionKey) -> bool:
         """Drop the partition's absent followers soon. Returns False if it has none, or needs a rollover instead."""
-        if self._plan(key) is None:
+        if (drop := self._plan(key)) is None:
             return False
 
-        self._requested[key] = None
+        self._requested[key] = drop
         self._proposals.add(None)
         return True
 
@@ -108,18 +108,24 @@ class Drops:
 
     async def _propose_next(self, _: None) -> None:
         keys = list(islice(self._requested, MAX_DROPS))
-        for key in keys:
-            del self._requested[key]
+        drops = [self._requested.pop(key) for key in keys]
         if self._requested:
             self._proposals.add(None)
 
-        drops = [drop async for key in self._parts.slicer.each(keys) if (drop := self._plan(key)) is not None]
-        if drops:
+        if drops := list(filter(self._is_pending, drops)):
             await self._propose(drops)
 
         async for key in self._parts.slicer.each(keys):
             if (segment := self._streamed(key)) is not None and segment.lost:
                 self._rollovers.begin(segment.partition, RolloverReason.REPLICA_LOST)
+
+    def _is_pending(self, drop: Drop) -> bool:
+        """A drop may be requested again while it is under way."""
+        if drop.topic_id not in self._image.topics:
+            return False
+
+        segment = self._image.partition(drop.topic_id, drop.partition).open
+        return segment.id == drop.segment_id and any(node_id in segment.members for node_id in drop.followers)
 
     async def _propose(self, drops: list[Drop]) -> None:
         try:

@@ -6,7 +6,7 @@ A codec is normally compiled on first use. During a failover, that would delay e
 from __future__ import annotations
 
 from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
-from walrusmq.broker.metadata.commands import CommandBatch, EndSession, RolloverSegment
+from walrusmq.broker.metadata.commands import CommandBatch, DropFollowers, EndSession, RolloverSegment
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest, CloseSegmentsResponse
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
@@ -14,7 +14,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 MESSAGES = (ProbeNodeRequest, ProbeNodeResponse, CloseSegmentsRequest, CloseSegmentsResponse)
 """The messages that nodes exchange in a failover. Each has only version 0."""
-COMMANDS = (EndSession, RolloverSegment, CommandBatch)
+COMMANDS = (EndSession, DropFollowers, RolloverSegment, CommandBatch)
 
 
 def compile_codecs() -> Steps[None]:

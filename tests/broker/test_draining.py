@@ -137,3 +137,17 @@ async def test_the_wait_ends_with_an_error_at_its_limit(tmp_path: Path, caplog) 
 )
 def test_a_voter_waits_only_for_a_majority_that_can_come(voters: set[int], staying: set[int], is_needed: bool) -> None:
     assert draining.is_vote_needed(1, voters, staying) == is_needed
+
+
+@pytest.mark.parametrize(
+    ("partitions", "took_s", "left_s", "plan"),
+    [
+        (8, 0.01, 5, (0.02, 8)),
+        (400, 0.06, 5, (0.04, 8)),
+        (400, 0.25, 5, (0, 20)),
+        (400, 1, 5, (0, 50)),
+        (9, 1, 0, (0, 50)),
+    ],
+)
+def test_hand_overs_rest_while_there_is_time_and_hurry_when_it_is_short(partitions, took_s, left_s, plan) -> None:
+    assert draining.plan_round(partitions, took_s, left_s) == pytest.approx(plan)

@@ -89,7 +89,7 @@ async def test_a_lost_node_shows_in_metrics_and_commands(tmp_path, capsys):
         await filled(nodes, "single", replication_factor=1)
         await lose_node_3(nodes)
         page = await scraped(nodes[0])
-        assert [page[name] for name in SHORTAGES] == [0, 0, 1, 1, 2, 2 * BATCH_BYTES]
+        assert [page[name] for name in SHORTAGES] == [0, 0, 1, 1, 1, BATCH_BYTES]
         assert (page["segments unavailable"], page["topic_segments unavailable single"]) == (1, 1)
         async with await Wire.to(nodes[0]) as wire:
             (topic,) = (await wire.ask(MetadataRequest(topics=[MetadataRequestTopic(name="t")]), 9)).topics
@@ -102,14 +102,14 @@ async def test_a_lost_node_shows_in_metrics_and_commands(tmp_path, capsys):
         state = json.loads((await run("state", "t"))[1])
         assert (state["copies"], sorted(state["in_sync_nodes"]), state["unreadable_segments"]) == (3, [1, 2], [])
         *sealed, opened = state["under_replicated_segments"]
-        assert ([state["sealed_segments"][str(each)] for each in sealed], opened) == ([3, 3], state["current_segment"])
+        assert ([state["sealed_segments"][str(each)] for each in sealed], opened) == ([3], state["current_segment"])
         state = json.loads((await run("state", "single"))[1])
         assert [state["segment_holders"][str(each)] for each in state["unreadable_segments"]] == [[3]]
 
         shown = json.loads((await run("nodes", "--json"))[1])
-        assert [node["copies"] for node in shown["nodes"]] == [4, 3, 2]
+        assert [node["copies"] for node in shown["nodes"]] == [3, 2, 2]
         assert list(shown["copies"].values()) == [page[name] for name in SHORTAGES]
-        assert "copies are missing for 1 partition and 2 sealed segments" in (await run("nodes"))[2]
+        assert "copies are missing for 1 partition and 1 sealed segment" in (await run("nodes"))[2]
 
         code, out, _ = await run("doctor")
         assert code == 1
@@ -138,5 +138,5 @@ async def test_an_open_page_follows_a_loss_and_its_repair(tmp_path):
             async with again(nodes[2], segment_copy_bytes_per_second=1) as three:
                 told = await told_when(lambda told: told["repairs"])
                 topic, partition, _, node_id, _, _, size_bytes = told["repairs"][0]
-                assert (topic, partition, node_id, size_bytes) == ("t", 0, 3, BATCH_BYTES)
+                assert (topic, partition, node_id, size_bytes) == ("t", 0, 3, 2 * BATCH_BYTES)
                 assert three.monitoring.readiness.unready()
