@@ -43,16 +43,16 @@ create_environment() {
   } || fail "Can't add pip to $venv. On Debian and Ubuntu, run: sudo apt install python3-venv"
 }
 
-# install [EXTRA]   Installs the clone, unless its path and pyproject.toml are unchanged since the last installation.
+# install [EXTRA PINS]   Installs the clone, unless its path, pyproject.toml and the file PINS are unchanged since the last installation.
 install() {
   stamp=$venv/installed${1:+-$1}
-  wanted=$(echo "$root" && cat "$root/pyproject.toml")
+  wanted=$(echo "$root" && cat "$root/pyproject.toml" ${2:+"$root/$2"})
   if [ -x "$venv/bin/python" ] && [ -x "$venv/bin/walrusmq" ] && [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then
     return
   fi
   create_environment >&2
   echo "Installing WalrusMQ${1:+ and its extra \"$1\"} into $venv ..." >&2
-  (cd "$root" && "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --editable ".${1:+[$1]}") \
+  (cd "$root" && "$venv/bin/python" -m pip install --quiet --disable-pip-version-check ${2:+--constraint "$2"} --editable ".${1:+[$1]}") \
     </dev/null >&2 || fail "The installation failed. pip's message above says why."
   printf '%s\n' "$wanted" >"$stamp"
 }

@@ -46,24 +46,6 @@ YOUNG_OBJECTS = 20_000
 gc.set_threshold(YOUNG_OBJECTS)
 
 
-#: The tests of code that calls a dependency, whose version may matter.
-CALLERS_OF_DEPENDENCIES = (
-    "tests/cli/",  # click and rich
-    "tests/docs/",  # the pages show their output
-    "tests/protocol/",  # construct, crc32c, lz4 and cramjam
-    "tests/metrics/",  # prometheus-client
-    "tests/schemas/",  # from here on, the extras
-    "tests/broker/registry/",
-    "tests/broker/object_store/",
-    "tests/broker/server/test_tokens.py",
-    "tests/broker/test_encryption.py",
-    "tests/client/test_faststream.py",
-    "tests/client/test_opentelemetry.py",
-    "tests/client/test_protobuf_after_maps.py",
-    "tests/client/test_registry",
-)
-
-
 def leaves_out(config: pytest.Config, mark: str) -> bool:
     """Whether ``-m`` is sure to leave out every test with this mark."""
     marks = config.getoption("markexpr")
@@ -77,7 +59,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if IS_POSIX and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)
     system.raise_file_limit()  # a Mac starts with 256, and nodes share this process with their clients
-    seeds.has_soak_seeds = not leaves_out(config, "soak")
+    seeds.has_repetitions = not (leaves_out(config, "soak") or leaves_out(config, "repetition"))
     sys.dont_write_bytecode = False
     if not hasattr(config, "workerinput"):
         for part in Path(walrusmq.__path__[0]).iterdir():
@@ -205,8 +187,8 @@ def workshop(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRe
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if not (item.get_closest_marker("slow") or item.nodeid.startswith(CALLERS_OF_DEPENDENCIES)):
-        item.add_marker(pytest.mark.any_version)
+    if item.get_closest_marker("repetition"):
+        item.add_marker(pytest.mark.soak)
 
 
 @pytest.hookimpl(trylast=True)

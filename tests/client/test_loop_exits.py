@@ -28,7 +28,7 @@ def installed_python(version):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.repetition)])
 @pytest.mark.parametrize("version", ["{}.{}".format(*each) for each in loop_exits.TESTED_VERSIONS])
 def test_each_way_to_leave_a_loop_is_judged_correctly(version, step):
     command = [installed_python(version), "-BP", loop_programs.__file__, str(step)]

@@ -17,6 +17,7 @@ import docker
 import pytest
 from docker.errors import BuildError, DockerException, ImageNotFound
 from support.external import isolation
+from support.processes.pages import released_commits
 
 SOURCES = Path(__file__).parents[2]
 
@@ -77,18 +78,16 @@ def image(engine: docker.DockerClient, base_image: str) -> str:
 
 @pytest.fixture(scope="session")
 def earlier_image(engine: docker.DockerClient, base_image: str) -> str:
-    """The image of the last release, or else of this clone's oldest commit that has the Compose file."""
+    """The image of the last release."""
     if shutil.which("git") is None or not (SOURCES / ".git").exists():
         pytest.skip("needs a Git clone")
 
-    def git(*arguments: str) -> bytes:
-        return subprocess.check_output(["git", *arguments], cwd=SOURCES)
+    commit = released_commits()[-1]
+    archive = subprocess.run(["git", "archive", commit], cwd=SOURCES, capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"needs the commit {commit}: run `git fetch --unshallow`")
 
-    releases = git("tag", "--list", "v[0-9]*", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=version:refname")
-    commit = (releases or git("rev-list", "HEAD", "--", "deploy/compose.yaml")).split()[-1]
-    if commit == git("rev-parse", "HEAD").strip():
-        pytest.skip("needs an earlier commit: run `git fetch --unshallow`")
-    sources = io.BytesIO(git("archive", commit.decode()))
+    sources = io.BytesIO(archive.stdout)
     return _build(engine, fileobj=sources, custom_context=True, tag="walrusmq:earlier")
 
 

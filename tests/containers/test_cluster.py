@@ -176,7 +176,6 @@ def test_a_node_without_a_majority_is_alive_but_not_ready(cluster: ContainerClus
     cluster.wait_for_all()
 
 
-@pytest.mark.soak
 def test_a_fourth_node_joins_and_gets_segments(cluster: ContainerCluster, prometheus: Container) -> None:
     with CheckedTraffic(cluster.bootstrap, "growth", records_per_s=RECORDS_PER_S) as traffic:
         traffic.wait_for_progress()

@@ -57,7 +57,7 @@ def swapped(text: str, image: str) -> tuple[str, str]:
         ("apache", 19092, [1]),
         pytest.param("confluent", 29092, [1], marks=pytest.mark.soak),
         pytest.param("bitnami", 9092, [0], marks=pytest.mark.soak),
-        pytest.param("three", 19092, [1, 2, 3], marks=pytest.mark.soak),
+        ("three", 19092, [1, 2, 3]),
         pytest.param("redpanda", 9092, [0, 1], marks=pytest.mark.soak),
         pytest.param("zookeeper", 19092, [1, 2, 3], marks=pytest.mark.soak),
     ],

@@ -39,7 +39,7 @@ def test_a_backlog_of_a_gigabyte_in_a_thousand_partitions_is_written_and_read_in
         assert memory_mb(kafka) < BUSY_CEILING_MB
 
 
-@pytest.mark.soak
+@pytest.mark.repetition
 @pytest.mark.timeout(4000)
 def test_memory_stays_flat_for_an_hour_when_idle_and_at_one_record_per_second(image: str) -> None:
     with (

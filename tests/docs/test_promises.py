@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -12,18 +15,25 @@ NAMED_TEST = re.compile(r"`(tests/[\w/]+\.py)(?:::(\w+))?`")
 EACH_PAGE = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
+@cache
+def collect_for_ci() -> set[tuple[str, str]]:
+    """The files and functions that have a test in CI, as pytest itself selects them."""
+    paths = {path for page in PAGES for path, _ in NAMED_TEST.findall(page.read_text()) if "/test_" in path}
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-n", "0", "-m", "not soak", *sorted(paths)]
+    listing = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert listing.returncode == 0, listing.stdout[-3000:] + listing.stderr
+
+    tests = set(re.findall(r"^(tests/\S+\.py)::(\w+)", listing.stdout, re.MULTILINE))
+    return tests | {(path, "") for path, _ in tests}
+
+
 def runs_in_ci(path: str, name: str) -> bool:
-    """Whether the test lacks the mark ``soak``. Without a name, any test of the file counts.
-
-    This reads the marks of the file and of the function from the source. It doesn't see those of single parameters.
-    """
-    source = (ROOT / path).read_text()
-    if re.search(r"^pytestmark = (\[[^]]*)?pytest\.mark\.soak", source, re.MULTILINE):
-        return False
-    wanted = f"def {name}(" if name else "def test_"
-    return any(wanted in function and "@pytest.mark.soak" not in function for function in source.split("\n\n\n"))
+    """Without a name, any test of the file counts."""
+    return (path, name) in collect_for_ci()
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(400)
 def test_every_promise_names_a_test_that_ci_runs() -> None:
     lines = (ROOT / "tests" / "promises.md").read_text().splitlines()
     rows = [line for line in lines if line.startswith("|") and not line.startswith(("| promise |", "| --- |"))]
@@ -47,6 +57,8 @@ def test_every_test_that_a_page_names_exists(page: Path) -> None:
         assert not name or f"def {name}(" in source.read_text(), f"{path}::{name}"
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(400)
 @EACH_PAGE
 def test_a_page_says_so_if_it_names_a_soak_test(page: Path) -> None:
     for paragraph_or_row in re.split(r"\n[\n|]", page.read_text()):

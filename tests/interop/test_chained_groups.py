@@ -154,7 +154,7 @@ def catch_up(bootstrap: str, stage: Stage) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seconds", [8, pytest.param(60, marks=[pytest.mark.soak, pytest.mark.timeout(240)])])
+@pytest.mark.parametrize("seconds", [8, pytest.param(60, marks=[pytest.mark.repetition, pytest.mark.timeout(240)])])
 def test_a_pipeline_loses_nothing_while_group_members_come_and_go(broker: BrokerProcess, seconds: int) -> None:
     """No live member is rejected as unknown, and every committed record was forwarded."""
     chance = random.Random(seconds)

@@ -111,7 +111,7 @@ def compacted_topic(broker: BrokerProcess) -> str:
     return make_topic(broker, cleanup_policy="compact")
 
 
-@pytest.mark.parametrize("kills", [KILLS, pytest.param(SOAK_KILLS, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kills", [KILLS, pytest.param(SOAK_KILLS, marks=pytest.mark.repetition)])
 def test_the_last_value_of_every_key_survives_kills_at_random_moments(
     start_broker: StartBroker, kills: int, chance: random.Random
 ) -> None:

@@ -61,7 +61,7 @@ def check_all_there(broker: BrokerProcess, topic: str, producer: NumberingProduc
     ]
 
 
-@pytest.mark.parametrize("kills", [6, pytest.param(100, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kills", [6, pytest.param(100, marks=pytest.mark.repetition)])
 def test_kills_neither_lose_nor_duplicate_idempotent_records(
     start_broker: StartBroker, chance: random.Random, kills: int
 ) -> None:

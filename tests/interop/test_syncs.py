@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from support.clients.topics import make_topic
 from support.processes.broker_process import BrokerProcess, StartBroker
-from support.waiting import PROCESS_PATIENCE_S
+from support.waiting import PROCESS_PATIENCE_S, eventually
 from support.wire.raw_client import RawClient, produce_request
 
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -99,7 +99,6 @@ def test_appends_are_not_synced_with_fsync_never(start_broker: StartBroker) -> N
     ("configs", "least", "most"),
     [
         ({"flush_messages": "100"}, 2, CONNECTIONS * REQUESTS_EACH // 100),
-        ({"flush_ms": "50"}, 1, CONNECTIONS * REQUESTS_EACH // 4),
         ({"flush_ms": "600000"}, 0, 0),
     ],
     ids=str,
@@ -112,18 +111,21 @@ def test_a_topics_flush_settings_decide_when_it_is_synced(
     topic = make_topic(broker, walrus_segment_entries="1000000", **configs)
     before = broker.metric("walrus_fsyncs_total")
     produce_on_all_connections(broker.bootstrap, topic)
-    deadline = time.monotonic() + PROCESS_PATIENCE_S
-    while (syncs := broker.metric("walrus_fsyncs_total") - before) < least:
-        assert time.monotonic() < deadline
-    assert syncs <= most, f"{syncs} syncs"
+
+    eventually(lambda: broker.metric("walrus_fsyncs_total") - before >= least)
+    assert broker.metric("walrus_fsyncs_total") - before <= most
 
 
-def test_an_interval_syncs_a_few_times_for_many_appends(start_broker: StartBroker) -> None:
-    broker = start_broker({"fsync": "interval", "fsync.interval.ms": 50})
-    topic = make_topic(broker, walrus_segment_entries="1000000")
+@pytest.mark.parametrize(
+    ("settings", "configs"), [({"fsync": "interval", "fsync.interval.ms": 50}, {}), ({}, {"flush_ms": "50"})], ids=str
+)
+def test_an_interval_syncs_at_most_once_in_each_interval(start_broker: StartBroker, settings, configs) -> None:
+    broker = start_broker(settings)
+    topic = make_topic(broker, walrus_segment_entries="1000000", **configs)
+    began = time.monotonic()
     before = broker.metric("walrus_fsyncs_total")
     produce_on_all_connections(broker.bootstrap, topic)
-    deadline = time.monotonic() + PROCESS_PATIENCE_S
-    while broker.metric("walrus_fsyncs_total") == before:
-        assert time.monotonic() < deadline
-    assert broker.metric("walrus_fsyncs_total") - before < CONNECTIONS * REQUESTS_EACH / 4
+
+    eventually(lambda: broker.metric("walrus_fsyncs_total") > before)
+    syncs = broker.metric("walrus_fsyncs_total") - before
+    assert syncs <= 1 + (time.monotonic() - began) / 0.05

@@ -169,7 +169,7 @@ def test_a_few_kills_neither_lose_nor_duplicate_entries(tmp_path: Path, copies: 
     run(tmp_path, 3, copies, seed=1)
 
 
-@pytest.mark.soak
+@pytest.mark.repetition
 @EACH_FACTOR
 def test_thirty_rounds_of_kills_neither_lose_nor_duplicate_entries(tmp_path: Path, copies: int) -> None:
     run(tmp_path, 30, copies, seed=2)

@@ -106,7 +106,7 @@ def test_a_few_kills_lose_nothing(tmp_path: Path) -> None:
     run(tmp_path, 3, seed=1)
 
 
-@pytest.mark.soak
+@pytest.mark.repetition
 @pytest.mark.timeout(480)
 def test_thirty_rounds_of_kills_lose_nothing(tmp_path: Path) -> None:
     run(tmp_path, 30, seed=2)

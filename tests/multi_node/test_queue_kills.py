@@ -108,7 +108,7 @@ class Run:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    ("seed", "rounds"), [(0, 1), *(pytest.param(n, 12, marks=pytest.mark.soak) for n in range(1, 9))]
+    ("seed", "rounds"), [(0, 1), *(pytest.param(n, 12, marks=pytest.mark.repetition) for n in range(1, 9))]
 )
 async def test_each_record_is_finished_and_held_by_one_worker_at_a_time(seed: int, rounds: int, tmp_path: Path) -> None:
     with cluster(tmp_path, 3, settings=SETTINGS) as nodes:

@@ -22,7 +22,7 @@ from walrusmq import __version__
 ROOT = Path(__file__).parents[2]
 FOLDER_NAMES = ("broker", "consensus", "segments", "metrics", "protocol")
 BUILD_FILES = ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE")
-PARTS = ("walrusmq", *FOLDER_NAMES, *BUILD_FILES, "run", "run-tests", "scripts")
+PARTS = ("walrusmq", *FOLDER_NAMES, *BUILD_FILES, "run", "run-tests", "scripts", "tests/constraints.txt")
 LEFTOVERS = shutil.ignore_patterns("__pycache__", "*.egg-info")
 INSTALL_TIMEOUT_S = 240
 #: How `python3` behaves on Debian without python3-venv.
@@ -47,6 +47,7 @@ def run(*command: str | Path, cwd: Path, exit_code: int = 0) -> str:
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the release sources, without leftovers from earlier builds and installs."""
     source = tmp_path_factory.mktemp("source")
+    (source / "tests").mkdir()
     for name in PARTS:
         if (ROOT / name).is_dir():
             shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=LEFTOVERS)
@@ -122,6 +123,7 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
         run(clone / "run-tests", "-k", "a or b", *more, cwd=tmp_path)
         calls = (tmp_path / "calls").read_text()
         (tmp_path / "calls").unlink()
+        assert ("--constraint tests/constraints.txt" in calls) == (".[test]" in calls)
         return re.findall(rf"^{re.escape(str(clone))} .*(\.\[test]|pytest -m .*)$", calls, re.MULTILINE)
 
     short = "pytest -m not slow and not soak and not containers -k a or b"
@@ -129,9 +131,10 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
     assert pip_and_pytest() == [short]
     assert pip_and_pytest("--all", "-x") == ["pytest -m not soak and not containers -k a or b -x"]
     assert pip_and_pytest("--unit") == [f"{short} @tests/unit.txt"]
-    with (clone / "pyproject.toml").open("a") as file:
-        file.write("# changed\n")
-    assert pip_and_pytest() == [".[test]", short]
+    for name in ("pyproject.toml", "tests/constraints.txt"):
+        with (clone / name).open("a") as file:
+            file.write("# changed\n")
+        assert pip_and_pytest() == [".[test]", short]
 
 
 @pytest.mark.parametrize("script", ["run", "run-tests"])

@@ -1,10 +1,9 @@
 """What a release has stored opens whole in this version."""
 
-import re
-
 import pytest
 from support.nodes.embedded import Wire, batch_of, produce, running_node
 from support.nodes.embedded_clusters import put, roll, three_nodes
+from support.processes.pages import released_commits
 from support.releases.released_folders import RELEASES, contents, expectation, unpack, when_ready
 from support.timing.clocks import MovedClock
 from support.wire.reading import only_partition, read_compacted
@@ -24,8 +23,7 @@ async def served(release, folder):
 
 def test_each_release_in_the_manual_has_its_records():
     """The interface of 0.2.0 includes that of 0.1.0, and clusters have had replicas since 0.3.0."""
-    manual = (RELEASES.parents[2] / "docs" / "releases.md").read_text()
-    commits = re.findall(r"^\| [\d.]+ \| `(\w+)` \|", manual, re.MULTILINE)
+    commits = released_commits()
     assert set(commits) <= set(NAMES)
     assert set(commits[1:]) == {path.stem for path in RELEASES.glob("interfaces/*.json")}
     assert set(commits[2:]) == {path.stem for path in RELEASES.glob("clusters/*.json")}

@@ -15,7 +15,7 @@ ALLOWED_GROWTH = 1.1
 
 @pytest.mark.parametrize(
     ("weeks", "restarts"),
-    [(12, True), pytest.param(52, True, marks=pytest.mark.soak), pytest.param(52, False, marks=pytest.mark.soak)],
+    [(12, True), pytest.param(52, True, marks=pytest.mark.repetition), pytest.param(52, False, marks=pytest.mark.soak)],
 )
 def test_nothing_grows_once_the_stored_data_has_stopped_growing(process, weeks, restarts):  # noqa: F811
     usage = process.submit(live, weeks, restarts=restarts).result()[FILLING_WEEKS:]

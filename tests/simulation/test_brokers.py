@@ -16,10 +16,10 @@ from simulation.brokers.scenarios import PLANS
 from simulation.brokers.scene import Script
 from simulation.brokers.world import BrokerWorld, digest
 from simulation.seeds import HASH_SEED, run_seeds
-from support.seeds import every
+from support.seeds import one_for_each_check
 
 SEEDS = (0, 3, 4)
-"""Short seeds with random faults. The soak test runs many more."""
+"""Short seeds with random faults. A repetition runs many more."""
 ATTEMPTS = 6
 """The seeds that a scenario gets to catch its mistake."""
 
@@ -50,7 +50,7 @@ def test_promised_records_survive_the_turmoil_and_all_replicas_come_back(process
     assert figures.acknowledged > 50 * len(SEEDS)
 
 
-@pytest.mark.soak
+@pytest.mark.repetition
 @pytest.mark.timeout(0)
 def test_a_thousand_seeds_pass(process: Executor) -> None:
     outcome = process.submit(run_seeds, range(1_000), BrokerWorld).result()
@@ -58,7 +58,7 @@ def test_a_thousand_seeds_pass(process: Executor) -> None:
 
 
 @pytest.mark.timeout(0)
-@pytest.mark.parametrize("seed", [3, pytest.param(2, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seed", [3, pytest.param(2, marks=pytest.mark.repetition)])
 def test_a_seed_gives_the_same_trace_in_a_new_process_and_after_other_seeds(process: Executor, seed: int) -> None:
     other = process.submit(digest, 21).result()
     with a_process() as new:
@@ -71,7 +71,7 @@ def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: 
     assert not check, text
 
 
-@pytest.mark.parametrize("mistake", every(10, MISTAKES), ids=lambda mistake: mistake.name)
+@pytest.mark.parametrize("mistake", one_for_each_check(MISTAKES), ids=lambda mistake: mistake.name)
 def test_a_planted_mistake_is_caught_by_the_expected_check(process: Executor, mistake: Mistake) -> None:
     for seed in range(ATTEMPTS):  # some mistakes need bad timing, which any change to the broker may shift
         check, text = process.submit(play, mistake.script, mistake.edits, seed=seed).result()

@@ -13,7 +13,7 @@ from simulation.deliberate_faults import core_with
 from simulation.seeds import first_caught, run_seed
 from simulation.session_checks import HEARTBEAT_ROUND, SESSION_SAFETY
 from simulation.world import Build
-from support.seeds import every
+from support.seeds import one_for_each_check
 
 pytestmark = pytest.mark.slow
 
@@ -60,7 +60,7 @@ def passes_without_faults(seed: int) -> bool:
     return not run_seed(seed).failures
 
 
-@pytest.mark.parametrize("fault", every(3, FAULTS), ids=lambda fault: fault.name)
+@pytest.mark.parametrize("fault", one_for_each_check(FAULTS), ids=lambda fault: fault.name)
 def test_a_deliberate_fault_is_caught_by_the_expected_check(fault: Fault) -> None:
     failure = first_caught(sorted(range(fault.within_seeds), key=lambda seed: seed != fault.likely_seed), fault.build)
     assert failure is not None, f"{fault.name} wasn't caught in {fault.within_seeds} seeds"

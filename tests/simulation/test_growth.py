@@ -40,7 +40,7 @@ MISTAKES = {
 }
 
 
-@pytest.mark.parametrize("seeds", [(3, 17), pytest.param(range(300), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [(3, 17), pytest.param(range(300), marks=pytest.mark.repetition)])
 def test_each_node_gets_its_share_in_all_racks_and_little_is_copied(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, seeds, GrowthWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
@@ -51,7 +51,6 @@ def catch(edits):
         return first_caught(SEEDS, None, GrowthWorld)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_planted_mistake_of_the_balancer_is_caught_by_the_expected_check(process, name):  # noqa: F811
     check, *edits = MISTAKES[name]

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.timeout(0)
-@pytest.mark.parametrize("seeds", [4, pytest.param(1_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [4, pytest.param(1_000, marks=pytest.mark.repetition)])
 def test_no_key_is_lost_or_revived_and_every_epoch_keeps_its_end(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, range(seeds), MergeWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)

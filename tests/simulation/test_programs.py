@@ -36,7 +36,7 @@ MISTAKES = {
         1,
         Edit("client.consumer.reader:Reader._end_turn", "not self.fetcher.is_full", "False"),
     ),
-    "one turn follows a block": (rules.DUE_WORK, 17, Edit(f"{CLOCK}.catch_up", "self.is_behind", "False")),
+    "one turn follows a block": (rules.DUE_WORK, 8, Edit(f"{CLOCK}.catch_up", "self.is_behind", "False")),
     "blocked time counts": (rules.OWN_TIME, 122, Edit(f"{CLOCK}._leave_out", "self._paused_s += blocked_s", "pass")),
     "a stop drains the window": (
         rules.CLEAN_STOP,
@@ -51,12 +51,12 @@ MISTAKES = {
         Edit("client.consumer.positions:Position.keep_unfinished", "finished is None", "True"),
     ),
     "a lane is a stack": (rules.IN_ORDER, 9, Edit(f"{WINDOW}._advance", "popleft", "pop")),
-    "a retry never comes": (rules.ALL_HANDLED, 0, Edit(f"{DISPATCHER}._retry", "not job.is_stale", "False")),
+    "a retry never comes": (rules.ALL_HANDLED, 15, Edit(f"{DISPATCHER}._retry", "not job.is_stale", "False")),
 }
 """Each mistake's rule, and a seed that has caught it. Any change to the clients may shift that."""
 
 
-@pytest.mark.parametrize("seeds", [range(36), pytest.param(range(36, 300), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [range(36), pytest.param(range(36, 300), marks=pytest.mark.repetition)])
 def test_the_clients_keep_their_rules_in_seeded_programs(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, seeds, ProgramWorld).result()
 

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.timeout(0)
-@pytest.mark.parametrize("seeds", [2, pytest.param(1_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [2, pytest.param(1_000, marks=pytest.mark.repetition)])
 def test_no_record_is_lost_while_an_intact_copy_exists(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, range(seeds), StoreWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)

@@ -1,4 +1,4 @@
-"""Parameters for tests, such as random seeds: a few for every run, and many more for soak runs."""
+"""Parameters for tests, such as random seeds: a few for every run, and many more for ``-m repetition``."""
 
 from __future__ import annotations
 
@@ -7,21 +7,26 @@ from typing import Any
 
 import pytest
 
-has_soak_seeds = True
-"""False if this run leaves soak tests out: collecting their seeds would take longer than collecting all other tests."""
+has_repetitions = True
+"""False if this run leaves repetitions out: collecting them would take longer than collecting all other tests."""
 
 
-def seeds(quick: int, soak: int, *known: int) -> list[Any]:
-    """The first ``quick`` seeds, those ``known`` to have found bugs, and in soak runs all up to ``soak``."""
-    more = range(quick, soak if has_soak_seeds else quick + 1)  # without any parameter, pytest would report a skip
-    return [*range(quick), *known, *soak_only(*more)]
+def seeds(quick: int, total: int, *known: int) -> list[Any]:
+    """The first ``quick`` seeds, those ``known`` to have found bugs, and as repetitions all up to ``total``."""
+    more = range(quick, total if has_repetitions else quick + 1)  # without any parameter, pytest would report a skip
+    marked = [pytest.param(seed, marks=pytest.mark.repetition if seed else pytest.mark.soak) for seed in more]
+    return [*range(quick), *known, *marked]
 
 
 def soak_only(*values: object) -> list[Any]:
-    """Values of one parameter that only ``pytest -m soak`` runs."""
+    """Values of one parameter that only ``.ci/soak`` runs."""
     return [pytest.param(value, marks=pytest.mark.soak) for value in values]
 
 
-def every(step: int, values: Sequence[object]) -> list[Any]:
-    """Every ``step``-th of these values for each run, and all of them for soak runs."""
-    return [soak_only(value)[0] if index % step else pytest.param(value) for index, value in enumerate(values)]
+def one_for_each_check(mistakes: Sequence[Any]) -> list[Any]:
+    """For each run, the first planted mistake that each check must catch. The others are left to soak runs."""
+    first_ones = {mistake.check: mistake for mistake in reversed(mistakes)}
+    return [
+        pytest.param(mistake, marks=() if first_ones[mistake.check] is mistake else pytest.mark.soak)
+        for mistake in mistakes
+    ]

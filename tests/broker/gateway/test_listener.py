@@ -271,7 +271,7 @@ async def ask_at_random(node: Node, seeds: range) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seeds", [range(2), pytest.param(range(100), marks=[pytest.mark.soak, pytest.mark.timeout(900)])]
+    "seeds", [range(2), pytest.param(range(100), marks=[pytest.mark.repetition, pytest.mark.timeout(900)])]
 )
 async def test_odd_requests_are_answered_even_while_a_node_is_down(tmp_path: Path, seeds: range) -> None:
     async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:

@@ -147,7 +147,7 @@ class History:
     def check_stable_offset(self, partition: Partition) -> tuple[list[Entry], int]:
         committed, opened = outcome(self.entries, partition.high_watermark)
         stable = max(min(opened.values(), default=partition.high_watermark), partition.log_start_offset)
-        assert partition.last_stable_offset == stable
+        assert partition.last_stable_offset == stable, "the last stable offset is wrong"
         return [each for each in committed if each.offset < stable], stable
 
     async def check(self, partition: Partition) -> None:
@@ -166,7 +166,7 @@ class History:
                 if self.is_compacted:
                     newest = set({each.key: each for each in expected}.values())
                     expected = [each for each in expected if each in newest or (each.offset, each.value) in found]
-                assert found == [(each.offset, each.value) for each in expected]
+                assert found == [(each.offset, each.value) for each in expected], "a reader gets other records"
 
 
 @pytest.fixture(autouse=True)
@@ -210,7 +210,6 @@ MISTAKES = {
 }  # fmt: skip
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("mistake", MISTAKES)
 async def test_the_histories_catch_a_planted_mistake(
     tmp_path_factory: pytest.TempPathFactory, mistake: str, monkeypatch: pytest.MonkeyPatch
@@ -220,5 +219,6 @@ async def test_the_histories_catch_a_planted_mistake(
             await run_history(tmp_path_factory.mktemp("history"), seed)
 
     monkeypatch.setattr(*MISTAKES[mistake])
-    with pytest.raises(AssertionError):
+    check = "the last stable offset is wrong" if MISTAKES[mistake][0] is Transactions else "a reader gets other records"
+    with pytest.raises(AssertionError, match=check):
         await run_all()

@@ -208,7 +208,8 @@ async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without
         await nodes.create(partitions=300)
         image, before = nodes[1].image, nodes[1].image.applied_index
         await nodes.kill(3)
-        await until(lambda: not any(3 in each.open.members for _, _, each in image.partitions()))
+        for index in range(300):  # scanning all partitions at each poll would take the CPU from the nodes
+            await until(lambda index=index: 3 not in image.topics_by_name["t"].partitions[index].open.members)
         assert image.applied_index - before < 150
         assert min(image.led_counts[1], image.led_counts[2]) > 120
         assert not image.sealed_segment_count

@@ -67,3 +67,8 @@ class Terminal:
             broker.terminate()
         while self._brokers:
             self._brokers.pop().communicate(timeout=LIMIT_S)
+
+
+def released_commits() -> list[str]:
+    """The commits in the manual's table of releases, the oldest first."""
+    return re.findall(r"^\| [\d.]+ \| `(\w+)` \|", (ROOT / "docs" / "releases.md").read_text(), re.MULTILINE)

@@ -20,6 +20,8 @@ from walrusmq.protocol.errors import KafkaError, NotCoordinator
 NAMES = [f"topic-{number}" for number in range(1, 5)]
 EVENTS = 600
 MAX_CLIENTS = 5
+UNASSIGNED = "the members don't own the subscribed partitions"
+NOT_STORED = "a restart has changed the assignment"
 
 
 class Schedule:
@@ -124,7 +126,7 @@ class Schedule:
                 if any(client.wants(topic.name) for client in world.clients)
                 for index in range(len(topic.partitions))
             }
-            assert sorted(each for client in world.clients for each in client.owned) == sorted(wanted)
+            assert sorted(each for client in world.clients for each in client.owned) == sorted(wanted), UNASSIGNED
             if not world.clients:
                 break
             assert (world.group.state.value, len(world.group.members)) == ("Stable", len(world.clients))
@@ -132,7 +134,7 @@ class Schedule:
                 before = [(client.epoch, set(client.owned)) for client in world.clients]
                 world.restart()
                 settle(world, rounds=2)
-                assert [(client.epoch, client.owned) for client in world.clients] == before
+                assert [(client.epoch, client.owned) for client in world.clients] == before, NOT_STORED
         world.unload()
 
 
@@ -163,11 +165,20 @@ MISTAKES = {
     "any old epoch commits": (consumer_group, "check_commit_epoch", lambda *_: None),
     "sessions never end": (ConsumerGroup, "tick", lambda *_: None),
 }
+CAUGHT_BY = {
+    "no waiting for revocation": "a partition has two owners",
+    "no waiting for the owner": "a partition has two owners",
+    "refused changes stay": NOT_STORED,
+    "moves aren't stored": NOT_STORED,
+    "patterns miss new topics": UNASSIGNED,
+    "any old epoch commits": "a late commit passed",
+    "sessions never end": UNASSIGNED,
+}
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_the_schedules_catch_a_planted_mistake(mistake, monkeypatch):
     monkeypatch.setattr(*MISTAKES[mistake])
-    with pytest.raises(AssertionError):  # noqa: PT012
+    with pytest.raises(AssertionError, match=CAUGHT_BY[mistake]):  # noqa: PT012
         for seed in range(30):
             run(seed, monkeypatch)

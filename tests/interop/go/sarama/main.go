@@ -68,13 +68,16 @@ type member struct {
 	stop       context.CancelFunc
 	ended      chan error
 	partitions scenarios.Partitions
+
+	// A cooperative rebalance keeps the session, and only begins and ends claims.
+	isCooperative bool
 }
 
 func (c *client) NewMember(group, topic, instance string, isCooperative bool) scenarios.Member {
-	if isCooperative {
-		panic(scenarios.NotInClient("sarama has no cooperative assignor"))
-	}
 	config := newConfig()
+	if isCooperative {
+		config.Consumer.Group.Rebalance.GroupStrategies = []sarama.BalanceStrategy{sarama.NewBalanceStrategyCooperativeSticky()}
+	}
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
 	config.Consumer.Group.Session.Timeout = 10 * time.Second
@@ -87,6 +90,8 @@ func (c *client) NewMember(group, topic, instance string, isCooperative bool) sc
 		records: make(chan scenarios.Record, 1000),
 		stop:    stop,
 		ended:   make(chan error, 1),
+
+		isCooperative: isCooperative,
 	}
 	go func() {
 		var err error
@@ -99,17 +104,25 @@ func (c *client) NewMember(group, topic, instance string, isCooperative bool) sc
 }
 
 func (m *member) Setup(session sarama.ConsumerGroupSession) error {
-	m.partitions.Gains(session.Claims()[m.topic])
+	if !m.isCooperative {
+		m.partitions.Gains(session.Claims()[m.topic])
+	}
 	return nil
 }
 
 func (m *member) Cleanup(session sarama.ConsumerGroupSession) error {
-	m.partitions.Loses(session.Claims()[m.topic])
+	if !m.isCooperative {
+		m.partitions.Loses(session.Claims()[m.topic])
+	}
 	return nil
 }
 
 // ConsumeClaim commits whenever it has caught up, before it delivers the last record.
 func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+	if m.isCooperative {
+		m.partitions.Gains([]int32{claim.Partition()})
+		defer m.partitions.Loses([]int32{claim.Partition()})
+	}
 	for message := range claim.Messages() {
 		session.MarkMessage(message, "")
 		if len(claim.Messages()) == 0 {

@@ -1,0 +1,115 @@
+# Sourced by .ci/run and .ci/soak, in the clone's top folder: their scratch folder, their way to run steps, and what both install.
+export PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore
+unset PYTHONDONTWRITEBYTECODE
+
+# The command in the README's first screen.
+test_command=$(grep -m 1 -x './run-tests' README.md) || { echo "README.md has no test command" >&2; exit 1; }
+python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Python 3.11 or later is needed" >&2; exit 1; }
+
+# The tools, and the files of most tests, are kept in memory if there is room. Syncing and deleting so many files can stall a shared
+# disk for minutes. The nodes in containers, on Kubernetes and on imitated systems use the real disk.
+if findmnt -t tmpfs -O +noexec /dev/shm >/dev/null 2>&1 || ! [ "$(df -BG --output=avail /dev/shm | tr -dc 0-9)" -ge 12 ]; then
+  scratch=$(mktemp -d)
+else
+  scratch=$(mktemp -d -p /dev/shm)
+fi
+tools=$scratch/tools
+mkdir "$tools"
+export WALRUSMQ_WINE=$tools/wine NODE_PATH=$tools/grafana/node_modules PATH=$tools/kubernetes/bin:$PATH:$tools/seaweedfs/bin:$tools/python/bin
+# After a failure, the background steps run to their end, so that each removes what it has started.
+trap 'wait; .ci/docker stop >/dev/null 2>&1 || true; rm -rf "$scratch"' EXIT
+
+# step COMMAND...   Runs the command, and prints how long it took.
+step() {
+  local began=$SECONDS
+  echo "== $*"
+  "$@"
+  echo "== $* took $((SECONDS - began)) s ($SECONDS s since the start)"
+}
+
+# start FUNCTION    Runs a step in the background.
+# finish FUNCTION   Waits for that step, prints its output, and fails if the step failed.
+declare -A pids
+start() {
+  step "$1" >"$tools/$1.log" 2>&1 &
+  pids[$1]=$!
+}
+finish() {
+  local status=0
+  wait "${pids[$1]}" || status=$?
+  cat "$tools/$1.log"
+  return "$status"
+}
+
+# from_conda FOLDER PACKAGES...   If the packages can't be installed, it says why and fails.
+from_conda() {
+  timeout 300 micromamba create -y -q -c conda-forge -p "$@" >"$tools/conda.log" 2>&1 && return
+  echo "Continuing without ${*:2} from conda-forge:"
+  tail -n 5 "$tools/conda.log"
+  return 1
+}
+
+from_debian() {
+  [ $# -gt 0 ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null || return 0
+  export DEBIAN_FRONTEND=noninteractive
+  apt-get update -q || { echo "Continuing without $* from Debian"; return 0; }
+  apt-get install -y -q --no-install-recommends "$@"
+}
+
+# preinstall ENVIRONMENT OPTIONS...   Installs dependencies with uv, which is several times faster than pip. uv doesn't read pip's
+# settings, such as a mirror's address, so it may fail. pip runs afterwards in any case, and installs whatever is missing.
+preinstall() {
+  timeout 200 .venv/bin/uv pip install -q --cache-dir "$tools/uv" --python "$1/bin/python" -r pyproject.toml "${@:2}" ||
+    echo "Continuing with pip alone"
+}
+
+install_programs_and_docker() {
+  local missing=() program
+  for program in kcat prometheus strace chromium zsh; do command -v "$program" >/dev/null || missing+=("$program"); done
+  command -v kubectl >/dev/null || missing+=(kubernetes-client)
+  command -v systemd-analyze >/dev/null || missing+=(systemd)
+  command -v gcc >/dev/null || missing+=(gcc libc6-dev)
+  command -v podman >/dev/null || missing+=(podman runc)
+  command -v slirp4netns >/dev/null || missing+=(slirp4netns)
+  command -v newuidmap >/dev/null || missing+=(uidmap)
+  command -v ip >/dev/null || missing+=(iproute2)
+  [ -d /usr/lib/cni ] || missing+=(containernetworking-plugins)
+  # The test that needs PostgreSQL starts a server of its own (tests/support/processes/postgresql.py).
+  compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null || missing+=(postgresql)
+  from_debian "${missing[@]}"
+  if timeout 400 .ci/docker start >"$tools/docker.log" 2>&1; then
+    docker build -q -t walrusmq . # fills Docker's cache for the tests
+  else
+    echo "There is no Docker, so tests/containers/ will be skipped:"
+    tail -n 5 "$tools/docker.log"
+  fi
+}
+
+install_test_environment() {
+  # conda-forge builds Python with profile-guided optimization, and pyenv doesn't. An existing .venv is kept.
+  if [ ! -e .venv ] && from_conda "$PWD/.venv/cpython" python=3.11; then
+    .venv/cpython/bin/python -m venv .venv
+    .venv/bin/python -m pip install -q uv
+    preinstall .venv --extra test -c tests/constraints.txt
+  fi
+  ./run-tests --version
+}
+
+# A test skips itself if its program is missing.
+install_conda_programs() {
+  command -v weed >/dev/null || from_conda "$tools/seaweedfs" seaweedfs || true
+  # tests/client/test_loop_exits.py runs on each supported Python that it finds, so add the newest that can be had.
+  local version
+  for version in 3.15 3.14; do
+    if "python$version" -V >/dev/null 2>&1 || from_conda "$tools/python" "python=$version"; then break; fi
+  done
+  from_conda "$tools/kubernetes" kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd coredns || true
+}
+
+# test_on_kubernetes [ARGUMENTS]   The status 77 means that no cluster can start on this machine.
+test_on_kubernetes() {
+  .ci/with-kubernetes "$PWD/.venv/bin/python" -m pytest -q -ra -n 0 --basetemp "$tools/pytest-kubernetes" "$@" \
+    tests/kubernetes/test_live_releases.py || [ $? -eq 77 ]
+}
+
+python3 -c 'import ensurepip' 2>/dev/null || from_debian python3-venv python3-pip
