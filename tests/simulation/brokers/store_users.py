@@ -118,8 +118,8 @@ class User(Client):
             self.world.acknowledged_us[mark] = self.world.events.now_us
             self.world.statistics.acknowledged += 1
 
-    async def transact(self) -> None:
-        """Write a slow transaction, so that tails and segments end within it. It may be left open."""
+    async def transact(self, outcomes: tuple[bool | None, ...] = (True, True, False, None)) -> None:
+        """Write a slow transaction, so that tails and segments end within it. The outcome None leaves it open."""
         world, name = self.world, self.name
         request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=TRANSACTION_MS)
         while (me := await self._ask_coordinator(request, 4)) is None or me.error_code:
@@ -140,7 +140,7 @@ class User(Client):
             if answer.responses[0].partition_responses[0].error_code:
                 return
         await asyncio.sleep(self.chance.uniform(0, 0.5))
-        if (commits := self.chance.choice([True, True, False, None])) is None:
+        if (commits := self.chance.choice(outcomes)) is None:
             return
         self._line.known.update(marks if commits else ())
         who = {"producer_id": me.producer_id, "producer_epoch": me.producer_epoch}

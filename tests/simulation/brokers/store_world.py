@@ -472,6 +472,25 @@ class StoreWorld(BrokerWorld):
         self._pause(self._chance.choice([0.1, 0.7]))
         self._restore(cluster, is_lost=True)
 
+    def restore_in_transaction(self, cluster: Cluster) -> None:
+        """All disks are lost as soon as a snapshot has a tail that ends within an abandoned transaction."""
+
+        def is_stored() -> bool:
+            tails = list(cluster.tails())
+            return (
+                bool(tails and tails[-1].transactions) and tails[-1].recorded_at <= cluster.image.store.snapshot_index
+            )
+
+        def abandon_until_stored() -> bool:
+            if not is_stored():
+                self._do(User(self, cluster).transact(outcomes=(None,)))
+                self._pause(self.plot.upload_ms / 1000)
+                self._await_snapshots()
+            return not is_stored()
+
+        self.run_until(abandon_until_stored, IN_TIME)
+        self._restore(cluster, is_lost=True)
+
     def restore_later(self, cluster: Cluster) -> None:
         """All disks are lost after a quiet while. Everything comes back, even if tails or snapshots were refused."""
         self._await_snapshots()
@@ -584,7 +603,7 @@ STORE_MISTAKES = (
     ),
     StoreMistake(
         "a restore forgets the transactions that are open where the tails end",
-        Plot(("transact", "restore") * 4, upload_ms=300, segment_entries=1_000),
+        Plot(("transact", "restore_in_transaction"), upload_ms=300, segment_entries=1_000),
         COMMITTED,
         (Edit("broker.restore.from_tails:_insert", "transactions=last.transactions)", "transactions=())"),),
     ),
