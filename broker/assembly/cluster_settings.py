@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import logging
 
+from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.settings import Settings, differences
+from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS
 from walrusmq.broker.settings.sources import Source
 

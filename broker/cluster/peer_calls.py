@@ -17,8 +17,8 @@ from walrusmq.broker.cluster.peer_names import PeerNames, is_name
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.feature_levels import highest_level
+from walrusmq.broker.metadata.own_profile import absent_protections
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.settings.profile import absent_protections
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader

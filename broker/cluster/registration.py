@@ -31,11 +31,11 @@ from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.metadata.image import ClusterImage, FeatureLevelRefused, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
+from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address, protocol_of_key, with_protocol
-from walrusmq.broker.settings.profile import profile_of
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError

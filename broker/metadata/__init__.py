@@ -16,5 +16,6 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
 - ``members`` and ``holders`` count replicas. Subscribers get ``changes``.
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
 - The nodes' ``profiles`` decide the ``cluster_values`` of settings. ``capabilities`` compares them for a new node.
+  A node builds its ``own_profile``, and reports its ``differences`` from the others.
 - ``pending_balance`` is what the balancer still has to do.
 """

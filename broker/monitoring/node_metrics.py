@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_replicas
-from walrusmq.broker.settings.differences import compare_capabilities
+from walrusmq.broker.metadata.differences import compare_capabilities
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics, catalogue

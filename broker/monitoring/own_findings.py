@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
-from walrusmq.broker.settings import differences
 from walrusmq.findings.finding import Finding, to_wire, warning
 from walrusmq.findings.wording import count, roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth

@@ -11,10 +11,10 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.cluster_values import keeps_all_of
+from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS
 from walrusmq.broker.settings import SETTINGS
-from walrusmq.broker.settings.profile import profile_of
 from walrusmq.broker.settings.scopes import keeps_as_much
 from walrusmq.broker.settings.topic_configs import log_config, topic_defaults, validate
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS

@@ -8,7 +8,7 @@
 - ``typed_values`` converts values such as ``7d`` and ``1GB`` to Kafka's plain form, which ``value_types`` parses.
 - ``topic_configs``, ``group_configs`` and ``client_metrics`` validate the configs of a topic, a group and a metrics
   subscription. ``config_rows`` describes configs to clients.
-- ``scopes`` says whose value counts. A node registers its ``profile``, and reports its ``differences`` from the others.
+- ``scopes`` says whose value counts.
 - ``listeners`` works out the client ports, and ``protection`` decides which authentication each port requires.
   ``principal_rules`` maps a client's certificate to a user name.
 """

@@ -5,6 +5,7 @@ from itertools import permutations
 import pytest
 
 from walrusmq.broker.assembly.cluster_settings import adopt_settings
+from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.capabilities import CODECS_EXTRA, SCHEMAS_EXTRA
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (
@@ -19,11 +20,11 @@ from walrusmq.broker.metadata.commands import (
     UnregisterNode,
 )
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.broker.placement.leaders import willing_nodes
-from walrusmq.broker.settings import SETTINGS, Settings, differences
-from walrusmq.broker.settings.profile import profile_of
+from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.scopes import Scope
 
 RETENTION = "log.retention.ms"
