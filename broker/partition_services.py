@@ -175,7 +175,7 @@ class PartitionServices:
 
         def answer_next() -> bool:
             if partitions and self._must_give_way(partition := partitions.pop()):
-                self._store.appends.give_way(partition)
+                self._store.appends.fail_on_lease_expiry(partition)
             return bool(partitions)
 
         self._parts.slicer.work_off(answer_next)

@@ -39,7 +39,7 @@ class OpenedLog(NamedTuple):
     """None for a partition that has no files yet."""
     producers: Snapshot | None = None
     """The state at the end of a log that was scanned."""
-    unloaded: RecoveryPoint | None = None
+    saved_state: RecoveryPoint | None = None
     """The recorded end of a log that wasn't scanned. The partition loads the rest when it is first used."""
     is_missing: bool = False
 
@@ -225,7 +225,7 @@ class LogOpener:
         is_missing = False
         if point is not None and (log.ends_at(point) or (is_missing := self._is_missing(log, point))):
             log.resume(point)
-            return OpenedLog(log, Recovery(was_clean=True), unloaded=point, is_missing=is_missing)
+            return OpenedLog(log, Recovery(was_clean=True), saved_state=point, is_missing=is_missing)
         return self._scanning(log, sealed, point, log_start_offset)() if log.folder.is_made else OpenedLog(log, None)
 
     def _scanning(

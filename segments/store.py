@@ -130,7 +130,7 @@ class SegmentStore:
         stop = CleanStop(self.resources.clock.now_ms(), self.opener.unopened_points())
         unopened = self.opener.unscanned & self.folders.names
         for key, partition in self._partitions.items():
-            stop.add(key, partition.log, partition.producers, partition.unloaded)
+            stop.add(key, partition.log, partition.producers, partition.saved_state)
         for key, follower in self.followed:
             stop.add(key, follower.log, follower.producers)
         keys = [key for key in map(parse_folder_name, sorted(unopened)) if key and key not in self._partitions]
@@ -155,7 +155,7 @@ class SegmentStore:
         sealed: Sequence[SealedSegment],
         open_segment: OpenSegment,
         log_start_offset: int,
-        on_full: RequestRollover | None = None,
+        request_rollover: RequestRollover | None = None,
         scanned: OpenedLog | None = None,
     ) -> Partition:
         """Open a partition with the segments that the image lists, and recover its log if needed. Raises OSError."""
@@ -163,7 +163,7 @@ class SegmentStore:
         assert key not in self._partitions, "a partition is opened once"
 
         producers = Producers(self.resources.producer_expiration_ms, self._producer_totals, self._paused_s)
-        log, recovery, _, unloaded, is_missing = self.opener.open(
+        log, recovery, _, saved_state, is_missing = self.opener.open(
             topic=topic,
             key=key,
             config=config,
@@ -186,9 +186,9 @@ class SegmentStore:
             log=log,
             producers=producers,
             log_start_offset=log_start_offset,
-            on_full=on_full,
+            request_rollover=request_rollover,
             recovery=recovery,
-            unloaded=unloaded,
+            saved_state=saved_state,
             cannot_load=is_missing,
         )
         return partition
@@ -288,8 +288,10 @@ class SegmentStore:
         key = (partition.topic_id, partition.index)
         log = partition.log
         now_ms = self.resources.clock.now_ms()
-        unloaded = partition.unloaded
-        snapshot = partition.producers.snapshot(now_ms) if unloaded is None else decode_snapshot(unloaded.producers)
+        saved_state = partition.saved_state
+        snapshot = (
+            partition.producers.snapshot(now_ms) if saved_state is None else decode_snapshot(saved_state.producers)
+        )
 
         del self._partitions[key]
         partition.leave(NotLeaderOrFollower)

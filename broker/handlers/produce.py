@@ -33,7 +33,7 @@ from walrusmq.broker.handlers.records.stale_clients import (
     count_forwarded,
     is_batch_redirected,
     is_idempotent,
-    stands_in,
+    may_forward,
 )
 from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.broker.partitions.batch_forwarder import BATCH_OVERHEAD_BYTES
@@ -167,7 +167,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
             else:
                 batch = data.records
                 try:
-                    if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.takes_directly:
+                    if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.may_bypass_queue:
                         batch = check_request_rules(batch, partition.topic, context)
                     answer.append(partition, batch, part)
                 except KafkaError as error:
@@ -231,9 +231,9 @@ class PendingProduce:
         "_bucket",
         "_context",
         "_deferred",
-        "_details",
         "_has_moved",
         "_origin",
+        "_record_error_count",
         "_waits",
         "response",
         "unreported",
@@ -248,7 +248,7 @@ class PendingProduce:
         self._waits: dict[int, tuple[PartitionProduceResponse, QueuedBatch | None]] = {}
         """The batches without an outcome, by the ``id()`` of their part of the response. One that is queued or
         forwarded has its `QueuedBatch`. One that is appended, and only waits to be acknowledged, has None."""
-        self._details = 0
+        self._record_error_count = 0
         """How many record errors the response has, up to `MAX_RECORD_ERRORS`."""
         self._has_moved = False
         """Whether another node has stored a batch, and the client should go there."""
@@ -281,7 +281,7 @@ class PendingProduce:
         known = context.node.image.topic(topic)
         if known is not None and 0 <= data.index < len(known.partitions):
             if context.is_gateway or (
-                stands_in(context, topic, data.index) and not is_batch_redirected(context, data.records)
+                may_forward(context, topic, data.index) and not is_batch_redirected(context, data.records)
             ):
                 self.forward(known.id, data, part)
                 return
@@ -401,9 +401,9 @@ class PendingProduce:
             return
         part.record_errors = [
             BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=text)
-            for index, text in islice(error.faults.items(), MAX_RECORD_ERRORS - self._details)
+            for index, text in islice(error.faults.items(), MAX_RECORD_ERRORS - self._record_error_count)
         ]
-        self._details += len(part.record_errors)
+        self._record_error_count += len(part.record_errors)
 
     def _finish_if_done(self) -> None:
         if not self._waits and self._deferred is not None and not self._deferred.is_done:

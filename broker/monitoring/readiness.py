@@ -81,7 +81,7 @@ class Readiness:
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         if stuck:
             lines.append(f"{stuck} of its partitions can't open their next segment, and take no records")
-        if unloaded := sum(partition.cannot_load and partition.unloaded is not None for partition in self._store):
+        if unloaded := sum(partition.cannot_load and partition.saved_state is not None for partition in self._store):
             lines.append(f"{unloaded} of its partitions can't read their open log, and take no records")
         if self._unopened:
             lines.append(f"{len(self._unopened)} of its partitions can't be opened: its log says why")

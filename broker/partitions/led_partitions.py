@@ -422,7 +422,7 @@ class LedPartitions:
             sealed=image.sealed,
             open_segment=image.open,
             log_start_offset=image.log_start_offset,
-            on_full=self._rollovers.begin,
+            request_rollover=self._rollovers.begin,
             scanned=scanned,
         )
         self.traffic.start_counting(partition, self._settings.metrics_partitions)

@@ -110,7 +110,7 @@ class Dispatcher:
         fast_path = connection.fast_path
         if fast_path is not None:
             try:
-                outcome = fast_path.outcome(view, start, end)
+                outcome = fast_path.try_serve(view, start, end)
             except Exception:
                 self._close_after_bug(connection, fast_path.route, None)
                 return

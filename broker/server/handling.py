@@ -149,7 +149,7 @@ class FastPath(Protocol):
     correlation_id: int
     route: Route
 
-    def outcome(self, view: memoryview, start: int, end: int) -> FramedOutcome | None:
+    def try_serve(self, view: memoryview, start: int, end: int) -> FramedOutcome | None:
         """Serve the request in `view[start:end]`, or return None if it must be decoded and go to the handler.
 
         A fast path that has queued the response on the connection itself returns NO_RESPONSE.

@@ -295,7 +295,7 @@ class BareMessages:
         self._login = login
         self.route = route
 
-    def outcome(self, view: memoryview, start: int, end: int) -> FramedOutcome:
+    def try_serve(self, view: memoryview, start: int, end: int) -> FramedOutcome:
         return self._answer(bytes(view[start:end]))
 
     async def _answer(self, message: bytes) -> bytes | Unanswered:

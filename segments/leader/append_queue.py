@@ -10,7 +10,7 @@ exceptions:
 - A batch that opens a transaction needs the coordinator's permission, called a *ticket*. Until that arrives, the batch
   and its producer's later batches are *parked* outside the main queue.
 
-The fast path of Produce bypasses this module while `Partition.takes_directly` is true.
+The fast path of Produce bypasses this module while `Partition.may_bypass_queue` is true.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ class AppendQueue:
 
         self.waiting_bytes = 0
         self.waiting_batches = 0
-        """Both counts are sums over all queues. `_wait` adds each batch once, and `_release` subtracts it."""
+        """Both counts are sums over all queues. `_enqueue` adds each batch once, and `_release` subtracts it."""
         self._max_waiting_bytes = MAX_WAITING_BYTES
 
         self.ask_about_earlier: AskAboutEarlier | None = None
@@ -137,24 +137,24 @@ class AppendQueue:
         of one `sender` (see `sender_id`) keep their order. Raises the KafkaError that says why nothing was written.
         """
         if len(batch) > MAX_INLINE_BYTES or not (
-            partition.takes_directly or self._can_append_now(partition, batch, origin)
+            partition.may_bypass_queue or self._can_append_now(partition, batch, origin)
         ):
-            return self._wait(partition, batch, done, sender, origin)
+            return self._enqueue(partition, batch, done, sender, origin)
 
         try:
             return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender, origin))
         # A batch with bad timestamps is queued, so that a thread can find the records at fault for the response.
         except InvalidTimestamp as error:
-            return self._wait(partition, batch, done, sender, origin, refusal=error)
+            return self._enqueue(partition, batch, done, sender, origin, refusal=error)
         except EarlierBatchesPending:
-            return self._wait(partition, batch, done, sender, origin)
+            return self._enqueue(partition, batch, done, sender, origin)
         except NeedsTicket:
             if origin is None or self.tickets is None or partition.config.is_reserved:
                 raise
 
         if (with_ticket := self.with_known_ticket(partition, batch, origin)) is not None:
             return self.append(partition, batch, done, sender, with_ticket)
-        return self._wait(partition, batch, done, sender, origin)
+        return self._enqueue(partition, batch, done, sender, origin)
 
     def with_known_ticket(self, partition: Partition, batch: memoryview, origin: Origin) -> Origin | None:
         """Handle NeedsTicket without queueing, if possible: return `origin` with a ticket added.
@@ -214,7 +214,7 @@ class AppendQueue:
         queue.refusal = lambda: NotLeaderOrFollower(why) if partition.may_be_deposed else kind(why)
         self._soon(queue)
 
-    def give_way(self, partition: Partition) -> None:
+    def fail_on_lease_expiry(self, partition: Partition) -> None:
         """Answer the batches that wait for followers or for the next segment, because this node's lease has ended."""
         why = "this node has lost touch with its cluster, and another node may lead the partition"
         if partition.high_watermark < partition.log_end_offset:
@@ -257,9 +257,9 @@ class AppendQueue:
         if not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
             return False
         partition.allow_direct_appends()
-        return partition.takes_directly or origin is MARKER or not needs_preparation(batch, partition.config)
+        return partition.may_bypass_queue or origin is MARKER or not needs_preparation(batch, partition.config)
 
-    def _wait(
+    def _enqueue(
         self,
         partition: Partition,
         batch: memoryview,

@@ -144,16 +144,16 @@ class Partition(ReadablePartition):
         "is_reserved",
         "lease",
         "max_message_bytes",
+        "may_bypass_queue",
         "next_producers",
-        "on_full",
         "producers",
         "recovery",
+        "request_rollover",
+        "saved_state",
         "sealed",
         "share_groups",
         "state",
-        "takes_directly",
         "thresholds",
-        "unloaded",
         "uses_log_append_time",
     )
 
@@ -169,9 +169,9 @@ class Partition(ReadablePartition):
         producers: Producers,
         log_start_offset: int,
         *,
-        on_full: RequestRollover | None,
+        request_rollover: RequestRollover | None,
         recovery: Recovery | None,
-        unloaded: RecoveryPoint | None,
+        saved_state: RecoveryPoint | None,
         cannot_load: bool,
     ) -> None:
         super().__init__(resources, topic, topic_id, index, config, chain, log, log_start_offset)
@@ -183,7 +183,7 @@ class Partition(ReadablePartition):
         It is valid only while the high watermark is behind the log's end.
         """
 
-        self.unloaded = unloaded
+        self.saved_state = saved_state
         """The state saved by a clean shutdown, or sent by the previous leader.
 
         While it is set, `producers` and the log's indexes are empty. `load` fills them on first use, which keeps
@@ -193,7 +193,7 @@ class Partition(ReadablePartition):
         """Whether the open segment's files were found missing or unreadable, so that it couldn't be loaded."""
 
         self.state = OPEN
-        self.takes_directly = False
+        self.may_bypass_queue = False
         """Whether a batch may bypass `AppendQueue`, and go straight to `append_fields`.
 
         If it is true, the segment is open, and no queued batch must go first. Anything that could make the next append
@@ -213,7 +213,7 @@ class Partition(ReadablePartition):
         self._syncs_each = False
 
         self.lease = resources.lease
-        self.on_full = on_full
+        self.request_rollover = request_rollover
         """Called with the reason when a rollover can't wait for the periodic check.
 
         That happens when the segment reaches twice a configured limit, or when its file fails or is corrupt.
@@ -287,7 +287,7 @@ class Partition(ReadablePartition):
     def append_fields(
         self, batch: memoryview, now_ms: int, sender: int, origin: Origin | None
     ) -> tuple[int, int, int, bool]:
-        """Like `append`, for the hot path. Returns a plain tuple. The caller must check `takes_directly` first."""
+        """Like `append`, for the hot path. Returns a plain tuple. The caller must check `may_bypass_queue` first."""
         validated = validate(self, batch, now_ms, origin)
         if type(validated) is Appended:
             return validated
@@ -424,7 +424,7 @@ class Partition(ReadablePartition):
             self.resources.file_thread(log.folder).start(f"removing the last checkpoint of {self}", work)
 
         self.log = self.resources.make_log(log.folder, segment)
-        self.unloaded = None
+        self.saved_state = None
         self.log.unwritten_producers = self.next_producers
         self.log.has_file = log.folder.is_made and self.next_producers is None
         self.high_position = 0
@@ -463,8 +463,8 @@ class Partition(ReadablePartition):
             self._ask_for_rollover(RolloverReason.RECOVERY)
 
     def _ask_for_rollover(self, reason: RolloverReason) -> None:
-        if self.on_full is not None:
-            self.on_full(self, reason)
+        if self.request_rollover is not None:
+            self.request_rollover(self, reason)
 
     def _passed_threshold(self, now_ms: int) -> None:
         if self.thresholds.ms == IMMEDIATELY:
@@ -507,11 +507,11 @@ class Partition(ReadablePartition):
 
     def queue_appends(self) -> None:
         """Send the next append through `AppendQueue`, which finds out whether it must wait."""
-        self.takes_directly = False
+        self.may_bypass_queue = False
 
     def allow_direct_appends(self) -> None:
         """Let appends bypass `AppendQueue`, unless the topic's records need checks. The queue calls this when idle."""
-        self.takes_directly = not self._config.inspects_records
+        self.may_bypass_queue = not self._config.inspects_records
 
     def hold(self) -> None:
         """Make batches wait until `release`."""
@@ -726,17 +726,17 @@ class Partition(ReadablePartition):
         self.fresh_offsets = FreshOffsets()
 
     def load(self) -> None:
-        """Load the open segment's indexes and producer state, if they are still `unloaded`.
+        """Load the open segment's indexes and producer state, if they are still only in `saved_state`.
 
         Raises KafkaStorageError.
         """
-        if self.unloaded is not None:
+        if self.saved_state is not None:
             try:
-                self._load(self.unloaded)
+                self._load(self.saved_state)
             except OSError as error:
                 self.cannot_load = True
                 raise KafkaStorageError(f"the files of {self} can't be read: {error}") from error
-            self.unloaded = None
+            self.saved_state = None
 
     def _load(self, point: RecoveryPoint) -> None:
         resources = self.resources

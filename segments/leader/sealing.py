@@ -82,8 +82,8 @@ async def _settle(partition: Partition) -> None:
         partition.load()
     except KafkaStorageError as error:
         logger.error("%s is sealed without its indexes: %s", partition, error)
-        assert partition.unloaded is not None
-        partition.producers.restore(decode_snapshot(partition.unloaded.producers))
+        assert partition.saved_state is not None
+        partition.producers.restore(decode_snapshot(partition.saved_state.producers))
 
 
 def _must_sync(partition: Partition) -> bool:

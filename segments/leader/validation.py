@@ -69,7 +69,7 @@ class Destination(Protocol):
     lease: Lease
     log: OpenLog
     producers: Producers
-    unloaded: RecoveryPoint | None
+    saved_state: RecoveryPoint | None
     high_watermark: int
     leader_epoch: int
     max_message_bytes: int
@@ -121,7 +121,7 @@ def validate(
     elif attributes & LOG_APPEND_TIME:
         set_create_time(batch)
 
-    if partition.unloaded is not None:
+    if partition.saved_state is not None:
         _load_for(partition, producer_id, epoch, sequence, now_ms)
     if producer_id >= 0 or attributes & TRANSACTIONAL:
         last_sequence = (sequence + last_delta) & MAX_SEQUENCE

@@ -31,18 +31,20 @@ class CleanStop:
         self._points = unopened
         self._index_writes: list[Callable[[], None]] = []
 
-    def add(self, key: PartitionKey, log: OpenLog, producers: Producers, unloaded: RecoveryPoint | None = None) -> None:
+    def add(
+        self, key: PartitionKey, log: OpenLog, producers: Producers, saved_state: RecoveryPoint | None = None
+    ) -> None:
         """Record where an open log ends, if that is certain.
 
-        If the log was never loaded in this run, `unloaded` is its known end, which is recorded unchanged.
+        If the log was never loaded in this run, `saved_state` is its known end, which is recorded unchanged.
         """
-        point = unloaded or _final_point(log, producers, self._now_ms)
+        point = saved_state or _final_point(log, producers, self._now_ms)
         self._points.pop(key, None)
         if point is not None:
             self._points[key] = point
             if log.transactions.aborts:
                 self._index_writes.append(partial(log.write_aborts, log.position, log.end_offset))
-            if unloaded is None and log.index_files.are_behind(log.position):
+            if saved_state is None and log.index_files.are_behind(log.position):
                 blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
                 self._index_writes.append(partial(log.index_files.write, blocks))
 

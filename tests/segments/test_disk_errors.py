@@ -145,9 +145,9 @@ async def test_read_errors_are_reported_and_do_not_persist(tmp_path: Path) -> No
 
 
 async def break_a_sync(disk: CrashDisk, partition: Partition) -> list[tuple[Partition, str]]:
-    """Two batches on disk, then two whose sync fails. Returns the partition's ``on_full`` calls."""
+    """Two batches on disk, then two whose sync fails. Returns the partition's ``request_rollover`` calls."""
     told: list[tuple[Partition, str]] = []
-    partition.on_full = lambda *said: told.append(said)
+    partition.request_rollover = lambda *said: told.append(said)
     await append_durably(partition, "a", timestamps=[5], producer=Producer(7, 0, 0))
     await append_durably(partition, "b", timestamps=[6], producer=Producer(7, 0, 1))
     disk.fail("fdatasync", errno.EIO)

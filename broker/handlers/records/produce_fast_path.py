@@ -158,7 +158,7 @@ class ProduceFastPath:
         self._head, _, self._prefix, _, _ = self._unpack(frame)
         return True
 
-    def outcome(
+    def try_serve(
         self, view: memoryview, start: int, end: int, with_ticket: Origin | None = None
     ) -> FramedOutcome | None:
         """Serve the request if it begins like the remembered one; None if it doesn't."""
@@ -172,7 +172,9 @@ class ProduceFastPath:
             partition = self._led_topics[self._topic_key][index]
         except KeyError:
             return None
-        if not partition.takes_directly or (self._led.batch_forwarder.forwarded and self._led.must_wait(self._sender)):
+        if not partition.may_bypass_queue or (
+            self._led.batch_forwarder.forwarded and self._led.must_wait(self._sender)
+        ):
             return None
 
         suffix_bytes = self._suffix_bytes
@@ -201,7 +203,7 @@ class ProduceFastPath:
             if origin is None or origin.adds_partition:  # then the coordinator has to store the partition first
                 return None
             with_ticket = self._context.node.appends.with_known_ticket(partition, view[batch_at:batch_end], origin)
-            return None if with_ticket is None else self.outcome(view, start, end, with_ticket)
+            return None if with_ticket is None else self.try_serve(view, start, end, with_ticket)
         except KafkaError as error:
             if not self._acks:
                 report_dropped(records_in(view[batch_at:batch_end]), partition.topic, str(error), self._context)

@@ -54,7 +54,7 @@ async def forward_refused(request: Any, refused: Sequence[tuple[Entry, Any]], co
             setattr(answer, name, getattr(results[key], name))
 
 
-def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
+def may_forward(context: Context, topic: TopicKey, index: int) -> bool:
     """Whether this node may forward requests for a partition: it is a past or upcoming leader with a valid lease."""
     node = context.node
     known = node.image.topic(topic)
@@ -74,10 +74,10 @@ def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
 def read_refusal_here(context: Context, topic: TopicKey, index: int, leader_epoch: int) -> ErrorCode | None:
     """Return None if this node may forward a read to the leader, and otherwise the error for the client."""
     node = context.node
-    if context.connection.software == GATEWAY_CLIENT_ID or not stands_in(context, topic, index):
+    if context.connection.software == GATEWAY_CLIENT_ID or not may_forward(context, topic, index):
         return node.led.why_not_led(topic, index).code
     known = node.image.topic(topic)
-    assert known is not None, "stands_in has found the topic"
+    assert known is not None, "may_forward has found the topic"
     partition = known.partitions[index]
     if not node.image.has_leader(partition):
         return ErrorCode.NOT_LEADER_OR_FOLLOWER

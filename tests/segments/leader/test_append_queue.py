@@ -71,14 +71,14 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 async def test_a_batch_is_appended_immediately_if_nothing_blocks_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
-    assert not partition.takes_directly
+    assert not partition.may_bypass_queue
     first = send(store, partition, "0")
     assert not first.done(), "a thread makes the file"
     await first
     assert send(store, partition, "a").done()
-    assert partition.takes_directly, "the next ones needn't ask"
+    assert partition.may_bypass_queue, "the next ones needn't ask"
     partition.config = GZIP
-    assert not partition.takes_directly
+    assert not partition.may_bypass_queue
     assert not send(store, partition, "b").done()
     await store.stop()
 

@@ -69,7 +69,7 @@ class _History:
 
     def _open(self, index: int) -> Partition:
         partition = a_partition(self.store, self.images[index], USUAL, index=index)
-        partition.on_full = self._begin_rollover
+        partition.request_rollover = self._begin_rollover
         if index % 2:  # a gap in the sequence numbers then waits to be filled
             partition.producers.await_hand_over(NOW_MS)
         return partition

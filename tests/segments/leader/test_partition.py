@@ -223,7 +223,7 @@ async def test_a_rollover_is_due_at_the_threshold_and_urgent_at_twice_the_thresh
     ]:
         partition = a_partition(store, config=config, index=len(store))
         urgent: list[tuple[Partition, str]] = []
-        partition.on_full = lambda *said, urgent=urgent: urgent.append(said)
+        partition.request_rollover = lambda *said, urgent=urgent: urgent.append(said)
         for number in range(1, 3 * steps):
             append(partition, "x")
             assert partition.rollover_due(NOW_MS) == (reason if number >= steps else None)
@@ -235,7 +235,7 @@ async def test_age_counts_from_the_first_entry(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(segment_ms=1000, durability=Durability.NEVER))
     urgent = []
-    partition.on_full = lambda partition, reason: urgent.append(reason)
+    partition.request_rollover = lambda partition, reason: urgent.append(reason)
     assert partition.rollover_due(NOW_MS + 10**9) is None
     append(partition, "x", now_ms=NOW_MS)
     assert partition.rollover_due(NOW_MS + 999) is None

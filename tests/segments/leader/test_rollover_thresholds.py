@@ -26,7 +26,7 @@ async def test_a_segment_stops_by_itself_before_its_index_overflows(
     image = Image()
     partition = a_partition(store, image, UNLIMITED)
     told = []
-    partition.on_full = lambda partition, reason: told.append(reason)
+    partition.request_rollover = lambda partition, reason: told.append(reason)
     append(partition, *"abcdefghi")
     assert partition.rollover_due(NOW_MS + 10**12) is None
     append(partition, *"jkl")
@@ -43,7 +43,7 @@ async def test_new_settings_apply_to_the_open_segment(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=UNLIMITED)
     told = []
-    partition.on_full = lambda partition, reason: told.append(reason)
+    partition.request_rollover = lambda partition, reason: told.append(reason)
     for _ in range(5):
         append(partition, "x")
     partition.config = LogConfig(max_segment_entries=3, durability=Durability.NEVER)

@@ -60,12 +60,12 @@ async def test_slow_writes_in_a_row_move_the_writes_of_all_partitions_to_the_thr
     slow, other = a_partition(store), a_partition(store, index=1)
     assert await offset(send(store, other, "a")) == 0
     assert await offset(send(store, other, "b")) == 1
-    assert other.takes_directly
+    assert other.may_bypass_queue
     with monkeypatch.context() as patched, caplog.at_level(logging.WARNING, logger="walrusmq.segments"):
         patched.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", -1.0)
         for _ in range(slow_writes.TRIAL_WRITES + 1):
             append(slow, "a")
-    assert not other.takes_directly
+    assert not other.may_bypass_queue
     assert len(caplog.messages) == 1
     assert store.counters.slow_writes == slow_writes.TRIAL_WRITES + 1
     monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", -1.0)

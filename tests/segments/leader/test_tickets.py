@@ -109,7 +109,7 @@ async def test_a_parked_batch_delays_no_other_producer(leader: Leader) -> None:
     parked = leader.send(0)
     await until(lambda: leader.questions)
     assert send(leader.store, leader.partition, "plain").result().base_offset == 1
-    assert leader.partition.takes_directly
+    assert leader.partition.may_bypass_queue
     behind = leader.send(1)
     await leader.answer(ticket(0))
     assert (await offset(parked), await offset(behind)) == (2, 3)

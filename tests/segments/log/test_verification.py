@@ -127,7 +127,7 @@ async def test_records_of_the_open_log_are_verified_once_they_arent_fresh(tmp_pa
     clock, rollovers = StillClock(), []
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store, config=NEVER)
-    partition.on_full = lambda _, reason: rollovers.append(reason)
+    partition.request_rollover = lambda _, reason: rollovers.append(reason)
     log = append_numbers(partition, 1)
     read_bytes(partition, 0)
     append(partition, "1")

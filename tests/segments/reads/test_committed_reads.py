@@ -113,7 +113,7 @@ async def test_after_a_clean_stop_the_last_stable_offset_is_known_before_anythin
     write(log.partition, 1, b"open")
     await log.stop()
     partition = log.start()
-    assert (partition.last_stable_offset, partition.unloaded is not None) == (1, True)
+    assert (partition.last_stable_offset, partition.saved_state is not None) == (1, True)
 
 
 async def test_the_last_stable_offset_is_never_below_the_log_start(log: Log) -> None:

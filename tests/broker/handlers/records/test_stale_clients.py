@@ -135,7 +135,7 @@ async def test_the_fast_path_does_not_overtake_a_forwarded_batch(
     await is_delayed.wait()
     await roll(nodes, topic, 1)
     others = 0
-    while not nodes[0].led.find(topic, 0, -1).takes_directly:
+    while not nodes[0].led.find(topic, 0, -1).may_bypass_queue:
         await put(nodes, topic, b"from another producer")
         others += 1
     received = nodes[0].metrics.bytes_received

@@ -311,7 +311,7 @@ async def test_an_idle_consumer_learns_that_a_failed_sync_has_cut_the_log(tmp_pa
         await wire.ask(produce("t", batch_of(b"x")), 9)
         assert only_partition(await wire.ask(fetch("t", 1), 12)).error_code == 0
         partition = node.led.find("t", 0, -1)
-        partition.on_full = None  # the rollover that follows would tell the consumer too
+        partition.request_rollover = None  # the rollover that follows would tell the consumer too
         disk.fail("fdatasync", path="/topics/")
         partition.sync_soon()
         await until(lambda: partition.high_watermark == 0)
