@@ -199,8 +199,8 @@ async def test_the_version_decides_about_a_partition_that_was_not_added(
 async def test_the_fast_path_serves_a_transaction_and_still_needs_its_tickets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    served, outcome = [], ProduceFastPath.outcome
-    monkeypatch.setattr(ProduceFastPath, "outcome", lambda *it: served.append(outcome(*it)) or served[-1])
+    served, try_serve = [], ProduceFastPath.try_serve
+    monkeypatch.setattr(ProduceFastPath, "try_serve", lambda *it: served.append(try_serve(*it)) or served[-1])
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer = await WireProducer(Route([node])).init()
