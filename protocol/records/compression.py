@@ -7,6 +7,7 @@ decompressed safely: the result has at most `max_bytes`, or there is one of the 
 from __future__ import annotations
 
 import mmap
+import sys
 from collections.abc import Iterator
 from enum import IntEnum
 from struct import Struct
@@ -49,11 +50,24 @@ class Codec(IntEnum):
     ZSTD = 4
 
 
+_LIBRARIES: dict[int, str] = {
+    Codec.GZIP: "zlib",
+    Codec.SNAPPY: "cramjam",
+    Codec.LZ4: "lz4.frame",
+    Codec.ZSTD: "cramjam",
+}
+
+
 class CodecMissing(UnsupportedCompressionType):
     """A codec that Kafka knows, but whose library isn't installed here."""
 
     def __init__(self, codec: Codec) -> None:
         super().__init__(f"{codec.name.lower()} needs {the_extra('codecs')}")
+
+
+def is_loaded(codec: int) -> bool:
+    """Whether a codec can be used without the delay of importing its library."""
+    return not codec or _LIBRARIES.get(codec) in sys.modules
 
 
 def compress(codec: Codec, data: Packed) -> bytes:

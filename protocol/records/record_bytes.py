@@ -26,12 +26,15 @@ from walrusmq.protocol.records.header import (
     seal_checksum,
 )
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES
+from walrusmq.protocol.records.skim import skim
 from walrusmq.protocol.records.varints import read_varint, varint, wrap_int64
 
 MAX_HEADERS = 1_000_000
 """The limit on the total number of headers in a batch."""
-STEPS_BEFORE_PAUSE = 256
-"""Records or headers between two calls of `pause`: well below a millisecond."""
+STEPS_BEFORE_PAUSE = 32
+"""Records or headers between two calls of `pause`: about a tenth of a millisecond."""
+KEYS_BEFORE_PAUSE = 128
+"""The same for keys that have been skimmed, and that the caller only has to hash."""
 
 RecordParts = tuple[int, int, int, int, int, int, int, int]
 """(start, end, timestamp delta, offset delta, where the key starts, its bytes, where the value starts, its bytes).
@@ -160,6 +163,15 @@ def batch_keys(
     """Offset and key of each record of one whole batch. Raises what `unpack` and `walk` do."""
     header, records = unpack(batch, max_bytes)
     base_offset = header.base_offset
+
+    keys: list[bytes] = []
+    skimmed = skim(records, header, pause, keys)
+    if skimmed is not None and skimmed.has_all_keys:
+        for first in range(0, len(keys), KEYS_BEFORE_PAUSE):
+            pause()
+            yield from enumerate(keys[first : first + KEYS_BEFORE_PAUSE], base_offset + first)
+        return
+
     for _, _, _, offset_delta, start, size, _, _ in walk(records, header, pause):
         yield base_offset + offset_delta, None if size < 0 else records[start : start + size]
 

@@ -1,7 +1,7 @@
 """The entry point for appends. A batch is appended at once, or waits in its partition's queue.
 
-A batch waits while a thread checks or unpacks (decompresses) it, while the segment is being sealed or its file is being
-created, and while the disk or a follower is slow. Later batches for the partition queue up behind it, with three
+A batch waits for its turn to be checked or unpacked (decompressed), while the segment is being sealed or its file is
+being created, and while the disk or a follower is slow. Later batches for the partition queue up behind it, with three
 exceptions:
 
 - Unpacking delays only the batches of the same *sender* (client connection).
@@ -10,7 +10,8 @@ exceptions:
 - A batch that opens a transaction needs the coordinator's permission, called a *ticket*. Until that arrives, the batch
   and its producer's later batches are *parked* outside the main queue.
 
-The fast path of Produce bypasses this module while `Partition.may_bypass_queue` is true.
+The fast path of Produce bypasses this module while `Partition.may_bypass_queue` is true, and otherwise asks
+`AppendQueue.prepare_now`.
 """
 
 from __future__ import annotations
@@ -47,6 +48,7 @@ from walrusmq.segments.leader.preparation import (
     is_out_of_time,
     needs_preparation,
     prepare_batch,
+    prepare_small_batch,
     time_to_check,
 )
 from walrusmq.segments.leader.queued_batches import (
@@ -81,6 +83,8 @@ MAX_TICKETS = 3
 """The limit on tickets for one batch. The first ticket may be useless, if it is for the previous transaction."""
 MAX_THREADS = 4
 """The limit on threads that unpack batches. Each keeps one batch in memory, both compressed and decompressed."""
+MAX_PREPARING_S = 0.002
+"""How long one iteration of the event loop prepares small batches as they arrive. The rest wait for a slice."""
 
 AskAboutEarlier = Callable[[Partition, memoryview, Callable[[], None]], None]
 """Asks all nodes whether an unknown producer has sent batches before the given one, and calls back if it hasn't."""
@@ -101,6 +105,8 @@ class AppendQueue:
         self._now_ms = now_ms
         self._slow_writes = slow_writes
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
+        self._preparing_s = 0.0
+        """How much of `MAX_PREPARING_S` this iteration of the event loop has used."""
 
         self._queues: dict[Partition, PartitionQueue] = {}
         """The partitions that have queued batches, or that refuse appends. Other queues are removed."""
@@ -136,13 +142,14 @@ class AppendQueue:
         A batch of more than `MAX_INLINE_BYTES` isn't copied: its bytes must stay as they are until it is done. Batches
         of one `sender` (see `sender_id`) keep their order. Raises the KafkaError that says why nothing was written.
         """
-        if len(batch) > MAX_INLINE_BYTES or not (
-            partition.may_bypass_queue or self._can_append_now(partition, batch, origin)
-        ):
+        if len(batch) > MAX_INLINE_BYTES:
+            return self._enqueue(partition, batch, done, sender, origin)
+        prepared = batch if partition.may_bypass_queue else self.prepare_now(partition, batch, origin)
+        if prepared is None:
             return self._enqueue(partition, batch, done, sender, origin)
 
         try:
-            return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender, origin))
+            return _new_tuple(Appended, partition.append_fields(prepared, self._now_ms(), sender, origin))
         # A batch with bad timestamps is queued, so that a thread can find the records at fault for the response.
         except InvalidTimestamp as error:
             return self._enqueue(partition, batch, done, sender, origin, refusal=error)
@@ -248,16 +255,42 @@ class AppendQueue:
         self._threads.stop()
         await self._slow_writes.stop()
 
-    def _can_append_now(self, partition: Partition, batch: memoryview, origin: Origin | None) -> bool:
-        """Whether the batch can be appended now. Also records whether later ones can skip this check."""
+    def prepare_now(self, partition: Partition, batch: memoryview, origin: Origin | None) -> memoryview | None:
+        """Return the batch as `Partition.append_fields` needs it, or None if it has to be queued.
+
+        Also records whether later batches can skip this call. Raises a KafkaError if the partition is gone.
+        """
         if partition.is_gone:
             raise partition.gone_error()
         if partition.is_held or (partition in self._queues and self._queues[partition].is_blocking):
-            return False
+            return None
         if not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
-            return False
+            return None
+
         partition.allow_direct_appends()
-        return partition.may_bypass_queue or origin is MARKER or not needs_preparation(batch, partition.config)
+        config = partition.config
+        if origin is MARKER or not needs_preparation(batch, config):
+            return batch
+        if self._preparing_s >= MAX_PREPARING_S:
+            return None
+        return self._prepare_on_loop(batch, config, self._now_ms())
+
+    def _prepare_on_loop(self, batch: memoryview, config: LogConfig, now_ms: int) -> memoryview | None:
+        """Call `prepare_small_batch`, and count its time. A thread would cost more, and compete for the GIL."""
+        if not self._preparing_s:
+            asyncio.get_running_loop().call_soon(self._reset_preparing_time)
+
+        began_s = self._slicer.clock()
+        try:
+            return prepare_small_batch(batch, config, now_ms)
+        except Exception:  # such as a MemoryError, which must not stop the queue
+            logger.exception("preparing a small batch failed unexpectedly: a thread tries again")
+            return None
+        finally:
+            self._preparing_s += self._slicer.clock() - began_s
+
+    def _reset_preparing_time(self) -> None:
+        self._preparing_s = 0.0
 
     def _enqueue(
         self,
@@ -314,18 +347,31 @@ class AppendQueue:
         else:
             batches.append(waiting)
 
-    def _unpack(self, queue: PartitionQueue, sender: int) -> None:
-        """Mark the sender's batches as ready, up to the first that needs unpacking. Start unpacking that batch."""
+    def _unpack(self, queue: PartitionQueue, sender: int, due: QueuedBatch | None = None) -> None:
+        """Make the sender's batches ready, up to the first that has to wait for a slice or a thread.
+
+        `due` has already waited for a slice, so that new arrivals can't starve it.
+        """
+        if queue.is_handed_over:
+            return
+
         batches = queue.unpacking[sender]
         while batches:
             waiting = batches[0]
             config = queue.partition.config
             now_ms = time_to_check(waiting.batch, config, self._now_ms(), queue.partition.resources.clients_now_ms)
-            needs_thread = needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms)
-            if needs_thread and waiting.origin is not MARKER:
-                work = partial(_prepare_copy, waiting.batch, config, now_ms)
-                self._threads.run((address_of(sender), sender), work, partial(self._unpacked, queue, sender))
-                break
+            must_unpack = needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms)
+            if must_unpack and waiting.origin is not MARKER:
+                if self._preparing_s >= MAX_PREPARING_S and waiting is not due:
+                    self._slicer.schedule(partial(self._unpack, queue, sender, waiting))
+                    break
+
+                prepared = self._prepare_on_loop(waiting.batch, config, now_ms)
+                if prepared is None:
+                    work = partial(_prepare_copy, waiting.batch, config, now_ms)
+                    self._threads.run((address_of(sender), sender), work, partial(self._unpacked, queue, sender))
+                    break
+                waiting.batch = prepared
             queue.ready.append(batches.popleft())
 
         if not batches:

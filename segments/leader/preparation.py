@@ -1,8 +1,9 @@
 """Prepares a producer's batch for appending, if its topic needs more than a header check.
 
 Records are recompressed with the topic's codec, and checked for keys if the log is compacted. All of it takes time in
-proportion to the batch, so it is done on a thread (see `append_queue`). The checks, their order and their error codes
-match Kafka 4.4. As in Kafka, the header's maximum timestamp is recomputed from the records.
+proportion to the batch. `prepare_small_batch` does it on the event loop, and leaves large or faulty batches to
+`prepare_batch` on a thread (see `append_queue`). The checks, their order and their error codes match Kafka 4.4. As in
+Kafka, the header's maximum timestamp is recomputed from the records.
 """
 
 from __future__ import annotations
@@ -10,23 +11,32 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
+from walrusmq.protocol.records.compression import Codec, decompress, is_loaded
 from walrusmq.protocol.records.header import (
     HEADER_BYTES,
     LOG_APPEND_TIME,
     TRANSACTIONAL,
+    BatchHeader,
     check_batch,
     codec_in,
     parse_header,
     set_max_timestamp,
 )
-from walrusmq.protocol.records.record_bytes import pack, unpack, walk
-from walrusmq.protocol.records.varints import wrap_int64
+from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, walk
+from walrusmq.protocol.records.skim import skim
+from walrusmq.protocol.records.varints import MAX_INT64, wrap_int64
 from walrusmq.runtime.background import Pace
 from walrusmq.segments.log_config import LogConfig, TimestampType
 from walrusmq.segments.segment import NO_TIMESTAMP
 
 MAX_REPORTED_FAULTS = 100
 """How many refused records a response lists. It also gives the total."""
+MAX_SMALL_RECORDS = 2000
+MAX_SMALL_BYTES = 256 << 10
+"""The limits of a small batch, packed or unpacked. Preparing one takes a few milliseconds at most."""
+FAST_CODECS = (Codec.NONE, Codec.LZ4)
+MAX_SLOW_CODEC_BYTES = 16 << 10
+"""The packed size of a small batch in any other codec. Only a thread compresses with those."""
 NO_KEY = "no key, which a compacted topic needs"
 
 
@@ -95,7 +105,43 @@ def prepare_batch(batch: memoryview, config: LogConfig, now_ms: int) -> memoryvi
     """
     _check_size(batch, config)
     header = check_batch(batch)
-    records, latest = _validate_records(batch, config, now_ms)
+    try:
+        records = decompress(header.codec, batch[HEADER_BYTES:], config.max_unpacked_bytes)
+    except CorruptMessage as error:  # which clients would pointlessly retry
+        raise InvalidRecord(str(error)) from None
+
+    pause = Pace().step
+    latest = _skim_records(records, header, config, now_ms, pause)
+    if latest is None:
+        latest = _validate_records(records, header, config, now_ms, pause)
+    return _finish_batch(batch, header, records, latest, config)
+
+
+def prepare_small_batch(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview | None:
+    """Like `prepare_batch`, but quick enough for the event loop. Returns None unless the batch is small and valid."""
+    codec = codec_in(batch)
+    max_bytes = MAX_SMALL_BYTES if codec in FAST_CODECS else MAX_SLOW_CODEC_BYTES
+    if codec is None or len(batch) > max_bytes or not is_loaded(codec):
+        return None
+    target = config.codec
+    if target is not None and target != codec and not (target in FAST_CODECS and is_loaded(target)):
+        return None
+
+    try:
+        _check_size(batch, config)
+        header = check_batch(batch)
+        if header.record_count > MAX_SMALL_RECORDS:
+            return None
+
+        records = decompress(codec, batch[HEADER_BYTES:], MAX_SMALL_BYTES) if codec else bytes(batch[HEADER_BYTES:])
+        latest = _skim_records(records, header, config, now_ms, no_pause)
+        return None if latest is None else _finish_batch(batch, header, records, latest, config)
+    except KafkaError:
+        return None  # `prepare_batch` tries again, and its error is reported
+
+
+def _finish_batch(batch: memoryview, header: BatchHeader, records: bytes, latest: int, config: LogConfig) -> memoryview:
+    """Give a valid batch its largest timestamp and its topic's codec. Raises MessageTooLarge, CodecMissing."""
     if config.codec is None or config.codec == header.codec:
         if latest != header.max_timestamp:
             set_max_timestamp(batch, latest)
@@ -105,23 +151,28 @@ def prepare_batch(batch: memoryview, config: LogConfig, now_ms: int) -> memoryvi
     return check_packed_batch(batch, config)
 
 
-def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:
-    """Unpack and validate a batch's records. Returns them and their largest timestamp. Raises as `prepare_batch`.
+def _skim_records(records: bytes, header: BatchHeader, config: LogConfig, now_ms: int, pause: Pause) -> int | None:
+    """Return the largest timestamp of records that are clearly valid, or None if `_validate_records` has to decide."""
+    skimmed = skim(records, header, pause)
+    if skimmed is None:
+        return None
 
-    Bytes that can't be unpacked also raise InvalidRecord, because clients would pointlessly retry CorruptMessage.
-    """
-    try:
-        header, records = unpack(batch, config.max_unpacked_bytes)
-    except CorruptMessage as error:
-        raise InvalidRecord(str(error)) from None
+    earliest, latest, has_all_keys = skimmed
+    minimum, maximum = _times(config, now_ms)
+    is_in_time = minimum <= earliest and latest <= maximum
+    is_ordinary = earliest >= NO_TIMESTAMP and latest <= MAX_INT64
+    return latest if is_in_time and is_ordinary and (has_all_keys or not config.needs_keys) else None
 
+
+def _validate_records(records: bytes, header: BatchHeader, config: LogConfig, now_ms: int, pause: Pause) -> int:
+    """Validate each record, and return their largest timestamp. Raises as `prepare_batch`."""
     needs_keys = config.needs_keys
     minimum, maximum = _times(config, now_ms)
 
     faults: dict[int, str] = {}
     late = without_key = 0
     latest = NO_TIMESTAMP
-    for index, parts in enumerate(walk(records, header, Pace().step)):
+    for index, parts in enumerate(walk(records, header, pause)):
         _, _, timestamp_delta, _, _, key_bytes, _, _ = parts
         timestamp = wrap_int64(header.base_timestamp + timestamp_delta)
         if timestamp > latest:
@@ -141,7 +192,7 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
         raise TimestampsOutOfRange(f"{late} records have timestamps out of range", faults)
     if without_key:
         raise RecordsWithoutKey(f"{without_key} records have {NO_KEY}", faults)
-    return records, latest
+    return latest
 
 
 def _times(config: LogConfig, now_ms: int) -> tuple[int, int]:

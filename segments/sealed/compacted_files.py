@@ -200,11 +200,11 @@ class CompactedFiles:
                 if header.last_offset < from_offset:
                     continue
                 if not newest.has_room_for(header):
-                    newest.settle()
+                    newest.settle(pause=self._pace.step)
                     return
                 keys = batch_keys(data, self._rules.max_unpacked_bytes, self._pace.step)
                 newest.add_keys(header, () if self._outcomes.is_aborted(header) else keys)
-        newest.settle(segments[-1].end_offset if segments else from_offset)
+        newest.settle(segments[-1].end_offset if segments else from_offset, self._pace.step)
 
     def compact(
         self, segment: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool

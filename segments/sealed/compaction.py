@@ -14,10 +14,12 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
+from itertools import islice
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaError
@@ -41,6 +43,8 @@ HASH_BYTES = 16
 """The size of a key's hash. At 128 bits, collisions are negligible. Shorter keys are stored as they are."""
 DEFAULT_MAX_KEYS = 1_000_000
 """How many keys one round of compaction remembers (about 150 MB). A log with more keys takes several rounds."""
+OFFSETS_PER_STEP = 512
+"""How many offsets are sorted between two pauses."""
 
 
 class CleaningPlan(NamedTuple):
@@ -118,12 +122,12 @@ class NewestOffsets:
             return {header.base_offset.to_bytes(HASH_BYTES + 1): header.last_offset}
         return found
 
-    def settle(self, end_offset: int = 0) -> None:
+    def settle(self, end_offset: int = 0, pause: Pause = no_pause) -> None:
         """Finish the first pass. `end_offset` is where the stretch ends, if that may be after its last batch."""
         if not self.end_offset:
             self.start_offset = end_offset
         self.end_offset = max(self.end_offset, end_offset)
-        self._offsets = array("q", sorted(self._by_key.values()))
+        self._offsets = _sort_offsets(iter(self._by_key.values()), pause)
 
     def knows_all_of(self, header: BatchHeader) -> bool:
         """Whether a batch was given to `add_keys`."""
@@ -141,6 +145,21 @@ class NewestOffsets:
     def is_newest(self, key: bytes, offset: int) -> bool:
         """Whether no later record with that key is known."""
         return self._by_key.get(key if len(key) < HASH_BYTES else _hash(key), -1) <= offset
+
+
+def _sort_offsets(offsets: Iterator[int], pause: Pause) -> array[int]:
+    """Sort by buckets, because one call of `sorted` would keep the GIL from the event loop until it ends."""
+    buckets: defaultdict[int, list[int]] = defaultdict(list)
+    while some := list(islice(offsets, OFFSETS_PER_STEP)):
+        pause()
+        for offset in some:
+            buckets[offset // OFFSETS_PER_STEP].append(offset)
+
+    ordered = array("q")
+    for number in sorted(buckets):
+        pause()
+        ordered.extend(sorted(buckets.pop(number)))
+    return ordered
 
 
 def _hash(key: bytes) -> bytes:

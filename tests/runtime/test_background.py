@@ -8,10 +8,12 @@ import logging
 import threading
 import time
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from support.waiting import PROCESS_PATIENCE_S, until
 
+from walrusmq.runtime import background
 from walrusmq.runtime import background as background_module
 from walrusmq.runtime.background import Background, BackgroundPool, FairThreads
 from walrusmq.segments.removals import Removals
@@ -156,3 +158,25 @@ async def test_a_pool_keeps_each_keys_order_while_another_key_is_stuck() -> None
     await last
     await pool.stop()
     assert order == ["other key", "first", "second", "without a key"]
+
+
+@pytest.mark.parametrize(("others_share", "busy_s"), [(0, background.BUSY_S), (1, background.SHARED_BUSY_S)])
+def test_paced_work_keeps_the_gil_only_briefly_while_other_threads_have_work(monkeypatch, others_share, busy_s):
+    step_s, worked_s, pauses = 0.00001, 0, []
+
+    def slept_s():
+        return len(pauses) * background.PAUSE_S
+
+    clocks = SimpleNamespace(
+        sleep=lambda _: pauses.append(worked_s),
+        thread_time=lambda: worked_s,
+        process_time=lambda: worked_s + others_share * slept_s(),
+    )
+    monkeypatch.setattr(background, "time", clocks)
+    monkeypatch.setattr(background, "perf_counter", lambda: worked_s + slept_s())
+
+    pace = background.Pace()
+    for _ in range(1000):
+        worked_s += step_s
+        pace.step()
+    assert pauses[-1] - pauses[-2] == pytest.approx(busy_s, abs=2 * step_s)

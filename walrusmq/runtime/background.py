@@ -30,6 +30,12 @@ Client = tuple[int, int]
 
 BUSY_S = 0.001
 """How long a thread computes before it releases the GIL. The event loop waits at most this long."""
+SHARED_BUSY_S = 0.0001
+"""The same while other threads have work. The loop gives up the GIL at each system call, so one request may have to
+wait for it a dozen times."""
+SHARED_FOR_S = 0.003
+MIN_OTHERS_CPU_S = 0.00003
+"""Other threads count as having work for `SHARED_FOR_S` after they have used this much CPU between two pauses."""
 PAUSE_S = 0.0002
 """How long it releases the GIL. Any shorter, and the waiting thread may not wake in time."""
 FAILURE_LINES = 10
@@ -51,7 +57,9 @@ class Pace:
 
     def __init__(self) -> None:
         self._is_stopped = Event()
-        self._paused_s = perf_counter()
+        self._pause_at_s = perf_counter() + BUSY_S
+        self._shared_until_s = 0.0
+        self._others_cpu_s = 0.0
 
     def stop(self) -> None:
         """Make the work end at its next step. Safe to call from any thread."""
@@ -59,11 +67,21 @@ class Pace:
 
     def step(self) -> None:
         """Called by the work several times a millisecond. Raises WorkStopped."""
-        if perf_counter() - self._paused_s >= BUSY_S:
-            time.sleep(PAUSE_S)
-            self._paused_s = perf_counter()
+        if perf_counter() >= self._pause_at_s:
+            self._pause()
         if self._is_stopped.is_set():
             raise WorkStopped
+
+    def _pause(self) -> None:
+        time.sleep(PAUSE_S)
+
+        now_s = perf_counter()
+        others_cpu_s = time.process_time() - time.thread_time()
+        if others_cpu_s - self._others_cpu_s >= MIN_OTHERS_CPU_S:
+            self._shared_until_s = now_s + SHARED_FOR_S
+        self._others_cpu_s = others_cpu_s
+
+        self._pause_at_s = now_s + (SHARED_BUSY_S if now_s < self._shared_until_s else BUSY_S)
 
 
 class Background:

@@ -172,9 +172,7 @@ class ProduceFastPath:
             partition = self._led_topics[self._topic_key][index]
         except KeyError:
             return None
-        if not partition.may_bypass_queue or (
-            self._led.batch_forwarder.forwarded and self._led.must_wait(self._sender)
-        ):
+        if self._led.batch_forwarder.forwarded and self._led.must_wait(self._sender):
             return None
 
         suffix_bytes = self._suffix_bytes
@@ -192,9 +190,14 @@ class ProduceFastPath:
             if batch_end != end:
                 return None
 
+        batch = view[batch_at:batch_end]
+        prepared = batch if partition.may_bypass_queue else self._prepare(partition, batch)
+        if prepared is None:
+            return None
+
         try:
             base_offset, end_offset, log_append_time_ms, is_acknowledged = partition.append_fields(
-                view[batch_at:batch_end], self._now_ms(), self._sender, with_ticket or self._origin
+                prepared, self._now_ms(), self._sender, with_ticket or self._origin
             )
         except (InvalidTimestamp, EarlierBatchesPending):
             return None  # the slow path reports errors per record, and can wait for earlier batches or a ticket
@@ -202,11 +205,11 @@ class ProduceFastPath:
             origin = with_ticket or self._origin
             if origin is None or origin.adds_partition:  # then the coordinator has to store the partition first
                 return None
-            with_ticket = self._context.node.appends.with_known_ticket(partition, view[batch_at:batch_end], origin)
+            with_ticket = self._context.node.appends.with_known_ticket(partition, batch, origin)
             return None if with_ticket is None else self.try_serve(view, start, end, with_ticket)
         except KafkaError as error:
             if not self._acks:
-                report_dropped(records_in(view[batch_at:batch_end]), partition.topic, str(error), self._context)
+                report_dropped(records_in(batch), partition.topic, str(error), self._context)
             return self._build_refusal(partition, error)
 
         metrics = self._metrics
@@ -235,6 +238,12 @@ class ProduceFastPath:
             self._watch(unsynced.since_s + MIN_WAIT_S)
         partition.when_acknowledged(end_offset, unsynced.acknowledged)
         return NO_RESPONSE
+
+    def _prepare(self, partition: Partition, batch: memoryview) -> memoryview | None:
+        """Return the batch ready to append, or None if the handler has to queue or refuse it."""
+        if partition.is_gone or self._led.is_reserved(partition.topic):
+            return None
+        return self._context.node.appends.prepare_now(partition, batch, self._origin)
 
     def _build_refusal(self, partition: Partition, error: KafkaError) -> ProduceResponse | Unanswered:
         return refusal(self._topic, partition, error, self._acks, self._context)

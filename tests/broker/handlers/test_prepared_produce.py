@@ -80,6 +80,7 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
         return work(*arguments)
 
     monkeypatch.setattr(append_queue, "prepare_batch", held)
+    monkeypatch.setattr(append_queue, "prepare_small_batch", lambda *_: None)
     return gate
 
 

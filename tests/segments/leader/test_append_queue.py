@@ -507,3 +507,25 @@ async def test_a_written_batch_is_not_called_unwritten_if_its_partition_is_set_a
     store.set_aside(partition.topic_id, 0)
     await store.stop()
     assert [type(outcome) for outcome in outcomes] == [NotEnoughReplicasAfterAppend]
+
+
+async def test_small_batches_are_prepared_without_a_thread_and_only_a_few_in_each_iteration(tmp_path, monkeypatch):
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=replace(PLAIN, codec=Codec.LZ4))
+    await send(store, partition, "0")
+    await asyncio.sleep(0)
+
+    prepared, prepare = [], append_queue.prepare_small_batch
+    monkeypatch.delattr(append_queue, "prepare_batch")
+    monkeypatch.setattr(append_queue, "prepare_small_batch", lambda *given: prepared.append(1) or prepare(*given))
+    monkeypatch.setattr(store.appends._slicer, "clock", lambda: len(prepared) * append_queue.MAX_PREPARING_S * 0.6)
+    sent = [send(store, partition, str(number)) for number in range(1, 21)]
+    assert sum(each.done() for each in sent) == len(prepared) == 2
+
+    for _ in sent:
+        before = len(prepared)
+        await asyncio.sleep(0)
+        assert len(prepared) - before <= 3
+    assert [await offset(each) for each in sent] == list(range(1, 21))
+    assert {each.header.codec for each in read_batches(partition, 1)} == {Codec.LZ4}
+    await store.stop()

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import random
 import struct
 from collections.abc import Sequence
 
 import pytest
 from support.segments.segment_stores import NOW_MS, batch
 
-from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, MessageTooLarge
+from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, decode_batch, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import check_batch, set_max_timestamp
 from walrusmq.protocol.records.record_bytes import pack, unpack
+from walrusmq.segments.leader import preparation
 from walrusmq.segments.leader.preparation import (
     MAX_REPORTED_FAULTS,
     RecordsWithoutKey,
     TimestampsOutOfRange,
     needs_preparation,
     prepare_batch,
+    prepare_small_batch,
 )
 from walrusmq.segments.log_config import Compaction, LogConfig, TimestampType
 
@@ -147,3 +150,45 @@ def test_an_error_lists_the_first_faulty_records_and_counts_them_all() -> None:
     with pytest.raises(RecordsWithoutKey, match="5000 records") as caught:
         prepare_batch(of_keys(*[None] * 5000), KEYED, NOW_MS)
     assert list(caught.value.faults) == list(range(MAX_REPORTED_FAULTS))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_batch_gets_the_same_answer_with_and_without_the_quick_checks(seed, monkeypatch):
+    def answer(prepare):
+        try:
+            prepared = prepare(memoryview(bytearray(sent)), config, NOW_MS)
+        except KafkaError as error:
+            return type(error), str(error), getattr(error, "faults", None)
+        return prepared and bytes(prepared)
+
+    chance = random.Random(seed)
+    times = [NOW_MS] * 12 + [NOW_MS + delta for delta in (-1001, -1000, 1000, 1001)] + [-1, -2, 2**63 - 1, -(2**63)]
+    on_the_loop = 0
+    for _ in range(700):
+        keys = chance.choices([b"k", b"", None], [8, 1, 1], k=chance.randint(1, 3))
+        sent = of_keys(*keys, codec=chance.choice(list(Codec)), timestamps=chance.choices(times, k=len(keys)))
+        set_max_timestamp(sent, chance.choice(times))
+        config = LogConfig(
+            compaction=chance.choice([None, Compaction()]),
+            codec=chance.choice([None, Codec.NONE, Codec.LZ4, Codec.GZIP]),
+            timestamp_type=chance.choice(list(TimestampType)),
+            timestamp_before_max_ms=chance.choice([1000, 2**63 - 1]),
+            timestamp_after_max_ms=chance.choice([1000, 2**63 - 1]),
+            max_message_bytes=chance.choice([150, 1000, 1000]),
+        )
+        with monkeypatch.context() as patched:
+            patched.setattr(preparation, "skim", lambda *_: None)
+            expected = answer(prepare_batch)
+
+        assert answer(prepare_batch) == expected
+        if (quick := answer(prepare_small_batch)) is not None:
+            assert quick == expected
+            on_the_loop += 1
+    assert on_the_loop > 100
+
+
+@pytest.mark.parametrize("codec", list(Codec))
+def test_a_batch_that_is_large_once_unpacked_is_left_to_a_thread(codec):
+    assert prepare_small_batch(of_keys(b"k", codec=codec), KEYED, NOW_MS)
+    for keys in [bytes(preparation.MAX_SMALL_BYTES)], [b"k"] * (preparation.MAX_SMALL_RECORDS + 1):
+        assert prepare_small_batch(of_keys(*keys, codec=codec), KEYED, NOW_MS) is None
