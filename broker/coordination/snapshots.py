@@ -75,6 +75,8 @@ class Snapshots:
         self._snapshot_bytes = 0
         self._replay_from_bytes = log.written_bytes[index]
         """The value that `StateLog.written_bytes` had where the replay begins."""
+        self._written: _Snapshot | None = None
+        """The snapshot that this instance wrote last. It saves the next one a search."""
 
     async def load(self) -> LiveRecords:
         """Read the partition to its end. Raises KafkaError."""
@@ -124,6 +126,7 @@ class Snapshots:
         head = _VALUE.pack(0, start_offset, leader_epoch, len(parts))
         for number, part in enumerate(parts):
             await self._append(number, head + part)
+        self._written = _Snapshot(start_offset, leader_epoch, len(parts))
         self._start_offset = start_offset
 
     async def _append(self, number: int, value: bytes | None) -> None:
@@ -140,7 +143,8 @@ class Snapshots:
         await self._slicer.next()
 
     async def _read(self, end_offset: int | None) -> LoadedState:
-        snapshot = await self._find(self._log.open(self._index).high_watermark if end_offset is None else end_offset)
+        search_end = self._log.open(self._index).high_watermark if end_offset is None else end_offset
+        snapshot = self._written or await self._find(search_end)
         stored = None if snapshot is None else await self._read_from(snapshot, end_offset)
         if stored is None:
             stored = LoadedState()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, each_topic
@@ -18,7 +17,7 @@ from walrusmq.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 
@@ -43,17 +42,12 @@ CONSUMER = -1
 READ_UNCOMMITTED = 0
 READ_COMMITTED = 1
 ISOLATION_LEVELS = (READ_UNCOMMITTED, READ_COMMITTED)
+#: How many partitions are answered between two looks at the clock.
+PARTITIONS_PER_STEP = 16
 
-
-class OffsetResult(NamedTuple):
-    """An offset, its leader epoch, and its timestamp if the lookup was by time. -1 means none."""
-
-    timestamp: int
-    offset: int
-    leader_epoch: int
-
-
-NOTHING = OffsetResult(-1, -1, -1)
+OffsetResult = tuple[int, int, int]
+"""The timestamp if the lookup was by time, the offset, and its leader epoch. -1 means none."""
+NOTHING = (-1, -1, -1)
 
 
 @handles(ListOffsetsRequest, needs=each_topic(DESCRIBE))
@@ -63,37 +57,28 @@ async def list_offsets(request: ListOffsetsRequest, context: Context) -> ListOff
     answered: dict[tuple[str, int], ListOffsetsPartitionResponse] = {}
     refused = []
     async for topic in context.slicer.each(request.topics):
-        async for requested in context.slicer.each(topic.partitions):
-            key = (topic.name, requested.partition_index)
-            if key in answered:
-                _fail(answered[key], InvalidRequest("the request has this partition twice"))
-                continue
+        if topic.partitions and topic.name not in topics:
+            topics[topic.name] = ListOffsetsTopicResponse(name=topic.name)
 
-            if topic.name not in topics:
-                topics[topic.name] = ListOffsetsTopicResponse(name=topic.name)
-            answered[key] = await _answer(request, topic.name, requested, context)
-            topics[topic.name].partitions.append(answered[key])
-            if answered[key].error_code:
-                refused.append(((key, requested), answered[key]))
+        async for some in context.slicer.each(batches(topic.partitions, PARTITIONS_PER_STEP)):
+            for requested in some:
+                key = (topic.name, requested.partition_index)
+                if key in answered:
+                    _fail(answered[key], InvalidRequest("the request has this partition twice"))
+                    continue
+
+                answer = answered[key] = ListOffsetsPartitionResponse(partition_index=requested.partition_index)
+                topics[topic.name].partitions.append(answer)
+                try:
+                    answer.timestamp, answer.offset, epoch = await _find(request, topic.name, requested, context)
+                except KafkaError as error:
+                    _fail(answer, error)
+                    refused.append(((key, requested), answer))
+                else:
+                    answer.leader_epoch = epoch if context.api_version >= FIRST_VERSION_WITH_EPOCHS else -1
 
     await forward_refused(request, refused, context)
     return ListOffsetsResponse(topics=list(topics.values()))
-
-
-async def _answer(
-    request: ListOffsetsRequest, topic: str, requested: ListOffsetsPartition, context: Context
-) -> ListOffsetsPartitionResponse:
-    response = ListOffsetsPartitionResponse(partition_index=requested.partition_index)
-    try:
-        found = await _find(request, topic, requested, context)
-    except KafkaError as error:
-        _fail(response, error)
-    else:
-        response.timestamp = found.timestamp
-        response.offset = found.offset
-        if context.api_version >= FIRST_VERSION_WITH_EPOCHS:
-            response.leader_epoch = found.leader_epoch
-    return response
 
 
 def _fail(answer: ListOffsetsPartitionResponse, error: KafkaError) -> None:
@@ -119,14 +104,14 @@ async def _find(
     if request.replica_id != CONSUMER:
         end = partition.log_end_offset
     if timestamp == LATEST:
-        return OffsetResult(-1, end, partition.leader_epoch)
+        return -1, end, partition.leader_epoch
 
     image = context.node.image.topics_by_name[topic].partitions[requested.partition_index]
     if timestamp == EARLIEST:
-        return OffsetResult(-1, partition.log_start_offset, _leader_epoch_at(partition.log_start_offset, image))
+        return -1, partition.log_start_offset, _leader_epoch_at(partition.log_start_offset, image)
     if timestamp in (EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
         offset = await context.slicer.run(_tiered_offset(partition, timestamp, image))
-        return NOTHING if offset < 0 else OffsetResult(-1, offset, _leader_epoch_at(offset, image))
+        return NOTHING if offset < 0 else (-1, offset, _leader_epoch_at(offset, image))
     return await _find_record(partition, timestamp, end, image)
 
 
@@ -166,10 +151,12 @@ async def _find_record(partition: Partition, timestamp: int, end: int, image: Pa
     record_timestamp, offset = found
     if offset >= end:
         return NOTHING
-    return OffsetResult(record_timestamp, offset, _leader_epoch_at(offset, image))
+    return record_timestamp, offset, _leader_epoch_at(offset, image)
 
 
 def _leader_epoch_at(offset: int, image: PartitionImage) -> int:
     """The leader epoch of the segment that the offset falls into."""
+    if not image.sealed:
+        return image.open.leader_epoch
     place = bisect_right(image.sealed, offset, key=lambda segment: segment.end_offset)
     return image.sealed[place].epoch_at(offset) if place < len(image.sealed) else image.open.leader_epoch

@@ -22,7 +22,7 @@ from walrusmq.broker.handlers.steps.audit import audit, who
 from walrusmq.broker.handlers.steps.removed_members import code_for_commit
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.server.handling import handles
+from walrusmq.broker.server.handling import Outcome, handles
 from walrusmq.protocol.errors import (
     ErrorCode,
     GroupIdNotFound,
@@ -48,7 +48,8 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.time_slicer import Steps, batches, run_to_end
+from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.sync.commit import settles
 
@@ -62,6 +63,8 @@ NO_RETENTION = -1
 MAX_TIME_MS = 2**63 - 1
 #: How many offsets are stored in one batch.
 OFFSETS_PER_BATCH = 500
+#: A commit of up to this many topics and offsets is checked and appended in one step, without a task.
+MAX_IMMEDIATE_OFFSETS = 100
 #: How many of a reset's offsets its line in the log names.
 MAX_LOGGED_OFFSETS = 5
 #: The permissions on the topics of a live reset are checked in one step, which takes a few milliseconds for this many.
@@ -96,22 +99,62 @@ def _refused_live(_: OffsetCommitRequest, error: KafkaError, __: Context) -> Off
 
 
 @handles(OffsetCommitRequest, needs=(RequestPermission(_live_refusal, _refused_live), on_group(READ), each_topic(READ)))
-async def offset_commit(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
+def offset_commit(request: OffsetCommitRequest, context: Context) -> Outcome:
     """Handle each partition independently. If the member is refused, all of them fail."""
+    if request.is_live or _is_large(request) or _must_wait_for_coordinator(request.group_id, context.node):
+        return _commit_in_slices(request, context)
+
+    topics, accepted = run_to_end(_check_each(request, context, by_id=context.api_version >= FIRST_VERSION_WITH_IDS))
+    response = OffsetCommitResponse(topics=topics)
+    if not _admit(request, accepted, context):
+        return response
+
+    answer = Deferred()
+
+    def stored(refusal: KafkaError | None) -> None:
+        if refusal is not None:
+            fail(accepted, refusal.code)
+        _log_non_member_commit(request, accepted, context)
+        answer.resolve(response)
+
+    try:
+        context.node.groups().committed.commit(request.group_id, {key: offset for _, key, offset in accepted}, stored)
+    except KafkaError as error:
+        stored(error)
+    return answer
+
+
+def _is_large(request: OffsetCommitRequest) -> bool:
+    topics = request.topics
+    return len(topics) > MAX_IMMEDIATE_OFFSETS or sum(len(topic.partitions) for topic in topics) > MAX_IMMEDIATE_OFFSETS
+
+
+def _must_wait_for_coordinator(group_id: str, node: Services) -> bool:
+    partition = state_partition(node.image, OFFSETS_TOPIC, group_id)
+    return partition is None or node.failovers.is_under_way(partition) or node.groups().shards.is_loading_key(group_id)
+
+
+async def _commit_in_slices(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
     topics, accepted = await check_offsets(request, context, by_id=context.api_version >= FIRST_VERSION_WITH_IDS)
     if request.is_live:
         return await _reset_live(request.group_id, OffsetCommitResponse(topics=topics), accepted, context)
 
-    if accepted:
-        try:
-            _check_member(request, accepted, context)
-        except KafkaError as error:
-            fail(accepted, code_for_commit(error, request.group_id, request.member_id, context))
-        else:
-            await store(request.group_id, accepted, context)
-            if request.generation_id_or_member_epoch < 0:
-                _log_non_member_commit(request, accepted, context)
+    if _admit(request, accepted, context):
+        await store(request.group_id, accepted, context)
+        _log_non_member_commit(request, accepted, context)
     return OffsetCommitResponse(topics=topics)
+
+
+def _admit(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> bool:
+    """Return whether there are offsets to store. If the member is refused, they get its error."""
+    if not accepted:
+        return False
+    try:
+        _check_member(request, accepted, context)
+    except KafkaError as error:
+        fail(accepted, code_for_commit(error, request.group_id, request.member_id, context))
+        return False
+    return True
 
 
 def _log_non_member_commit(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
@@ -119,6 +162,9 @@ def _log_non_member_commit(request: OffsetCommitRequest, accepted: list[Accepted
 
     Kafka's tools send the same request as such a consumer. But its group has never had members.
     """
+    if request.generation_id_or_member_epoch >= 0:
+        return
+
     shard = context.node.groups().shards.find(request.group_id)
     group = None if shard is None else shard.groups.get(request.group_id)
     if request.is_reset or (group is not None and group.protocol_type is not None):
@@ -176,7 +222,13 @@ async def check_offsets(
     node = context.node
     await node.failovers.wait_for(state_partition(node.image, OFFSETS_TOPIC, request.group_id))
     await node.groups().wait_for_load(request.group_id)
+    return await context.slicer.run(_check_each(request, context, by_id=by_id))
 
+
+def _check_each(
+    request: AnyCommit, context: Context, *, by_id: bool
+) -> Steps[tuple[list[OffsetCommitResponseTopic], list[AcceptedOffset]]]:
+    node = context.node
     owner = _owner(request, context)
     is_unchecked = isinstance(request, TxnOffsetCommitRequest) and not names_member(request)
     unchecked = (context.client_id or "")[:MAX_NAME_LENGTH] if is_unchecked else None
@@ -185,13 +237,15 @@ async def check_offsets(
     topics: list[OffsetCommitResponseTopic] = []
     accepted: list[AcceptedOffset] = []
     requested_topics: Sequence[OffsetCommitRequestTopic | TxnOffsetCommitRequestTopic] = request.topics
-    async for requested in context.slicer.each(requested_topics):
+    for requested in requested_topics:
+        yield
         topic = node.image.topic(requested.topic_id if by_id else requested.name)
         answered = OffsetCommitResponseTopic(name=requested.name, topic_id=requested.topic_id)
         topics.append(answered)
 
         partitions: Sequence[AnyPartition] = requested.partitions
-        async for partition in context.slicer.each(partitions):
+        for partition in partitions:
+            yield
             part = OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=unknown)
             answered.partitions.append(part)
             if topic is None:
@@ -252,12 +306,13 @@ def names_member(request: AnyCommit) -> bool:
 
 def _check_member(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
     coordinator = context.node.groups()
-    fences = coordinator.shard(request.group_id).fences
+    shard = coordinator.shard(request.group_id)
+    fences = shard.fences
     fences.check_commit(request.group_id)
     if request.generation_id_or_member_epoch < 0 and not request.is_reset:
         fences.check_non_member(request.group_id, context.client_id or "", coordinator.now_ms())
 
-    group = coordinator.group(request.group_id)
+    group = shard.groups.get(request.group_id)
     generation = request.generation_id_or_member_epoch
     if isinstance(group, ConsumerGroup) and context.api_version < FIRST_VERSION_WITH_EPOCHS:
         member = group.members.get(request.member_id)
@@ -279,7 +334,7 @@ def _refusal(partition: AnyPartition, topic: TopicImage, node: Services) -> int:
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     metadata = partition.committed_metadata or ""
     # Java counts UTF-16 units
-    if len(metadata.encode("utf-16-le", "surrogatepass")) // 2 > node.settings.offset_metadata_max_bytes:
+    if metadata and len(metadata.encode("utf-16-le", "surrogatepass")) // 2 > node.settings.offset_metadata_max_bytes:
         return ErrorCode.OFFSET_METADATA_TOO_LARGE
     return ErrorCode.NONE
 

@@ -234,7 +234,10 @@ def _count(structure: Any, error_fields: ErrorFields, api_key: int, metrics: Met
     yield
     for name, inner in error_fields.lists:
         for element in getattr(structure, name) or ():
-            yield from _count(element, inner, api_key, metrics)
+            if inner.lists or element.error_code:
+                yield from _count(element, inner, api_key, metrics)
+            else:
+                yield
 
 
 @cache

@@ -200,6 +200,7 @@ async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it
         member = await static_member(wire, "g")
         checked, may_go_on, each = asyncio.Event(), asyncio.Event(), type(node.services.slicer).each
         batches = offset_commit.batches
+        monkeypatch.setattr(offset_commit, "MAX_IMMEDIATE_OFFSETS", 0)  # only a large commit waits after its check
 
         class Held(list):
             pass
