@@ -133,7 +133,7 @@ class PartitionServices:
         for stop in (
             self._store.stop,
             self.remote_reads.stop,
-            self.batch_forwarder.finish,
+            self.batch_forwarder.cancel,
             self._stop_replication_parts,
         ):
             opened.push_async_callback(stop)

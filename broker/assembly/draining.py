@@ -16,7 +16,6 @@ import logging
 import math
 from collections.abc import Callable, Coroutine, Set
 
-from walrusmq.broker.cluster.leaving import format_count
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
@@ -31,6 +30,7 @@ from walrusmq.protocol.features import Feature
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
 from walrusmq.runtime.log_budget import LogInterval
+from walrusmq.runtime.plurals import counted
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -305,7 +305,7 @@ class Drain:
             logger.warning(
                 "no other node has taken over %s from this one, so it stops without a full drain. Partitions with "
                 "other replicas fail over. To take one over, a node must not be draining, and needs %d MB free",
-                format_count(left, "partition"),
+                counted(left, "partition"),
                 FULL_BYTES >> 20,
             )
         else:
@@ -358,4 +358,4 @@ class Drain:
 
         counting = count_dependent_partitions(me, staying, image, self._partitions.led.log_config)
         count = await self._parts.slicer.run(counting)
-        return f"the other nodes have too few copies of {format_count(count, 'partition')}{cause}" if count else ""
+        return f"the other nodes have too few copies of {counted(count, 'partition')}{cause}" if count else ""

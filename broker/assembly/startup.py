@@ -113,7 +113,7 @@ class Startup:
         me = self._parts.me
         found = run.add_evidence(stamps.gather(had_lock=self.folder.had_lock))
         first = judge(found)
-        stamps.keep(first)
+        stamps.void_outdated_stamps(first)
         if not first.demands(Action.SKIP_OFFSETS):
             stamps.renew(first)
 
@@ -135,7 +135,7 @@ class Startup:
             has_peers=len(log.core.configuration.members) > 1,
         )
         verdict = judge(late)
-        stamps.keep(FolderVerdict(verdict - first))
+        stamps.void_outdated_stamps(FolderVerdict(verdict - first))
         run.adopt(verdict)
         store.opener.adopt(verdict)
 

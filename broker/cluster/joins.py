@@ -21,6 +21,7 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.runtime.tasks import Tasks
 
@@ -47,7 +48,7 @@ class Joins:
         self._awake = parts.awake
         self._image = parts.image
         self._proposer = parts.proposer
-        self._handed_out: dict[bytes, int] = {}
+        self._handed_out: BoundedDict[bytes, int] = BoundedDict(MAX_HANDED_OUT)
         self._tasks = Tasks(logger)
         self._is_changing = False
         self._next_check_s = 0.0
@@ -206,8 +207,6 @@ class Joins:
                 if is_same_address and not member.is_voter and not self._is_used(member.node_id):
                     known = member.node_id
 
-            if len(self._handed_out) >= MAX_HANDED_OUT:
-                del self._handed_out[next(iter(self._handed_out))]
             self._handed_out[request.start_id] = known
         return known
 

@@ -17,6 +17,7 @@ from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
 from walrusmq.protocol.features import Feature
+from walrusmq.runtime.plurals import counted, some_of
 from walrusmq.runtime.tasks import Tasks, all_of
 from walrusmq.runtime.time_slicer import Steps, batches
 
@@ -42,8 +43,8 @@ class SegmentCounts(NamedTuple):
     def __str__(self) -> str:
         followed = f"{self.followed} that it follows, " if self.followed else ""
         return (
-            f"{format_count(self.led, 'partition')} that it leads, {followed}"
-            f"{format_count(self.sealed, 'sealed segment')} with {self.size_bytes / 1e6:.1f} MB"
+            f"{counted(self.led, 'partition')} that it leads, {followed}"
+            f"{counted(self.sealed, 'sealed segment')} with {self.size_bytes / 1e6:.1f} MB"
         )
 
 
@@ -71,19 +72,10 @@ def lost_with(image: ClusterImage, node_id: int) -> Steps[str]:
         if ranges := offsets_only_on(image, partition, (node_id,)):
             count += 1
             if count <= MAX_LISTED_PARTITIONS:
-                offsets = _some([str(span) for span in ranges[:MAX_LISTED_RANGES]], len(ranges))
+                offsets = some_of([str(span) for span in ranges[:MAX_LISTED_RANGES]], len(ranges))
                 listed.append(f"{topic.name}-{index} (offsets {offsets})")
         yield
-    return f"{format_count(count, 'partition')}: {_some(listed, count)}" if count else ""
-
-
-def _some(listed: list[str], count: int) -> str:
-    return ", ".join(listed) + (f" and {count - len(listed)} more" if count > len(listed) else "")
-
-
-def format_count(number: int, noun: str) -> str:
-    """The number with its noun, in the singular or the plural."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"
+    return f"{counted(count, 'partition')}: {some_of(listed, count)}" if count else ""
 
 
 class HandOver:

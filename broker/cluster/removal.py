@@ -16,7 +16,7 @@ from collections.abc import Callable, Set
 from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
-from walrusmq.broker.cluster.leaving import HandOver, LeavingMarks, format_count, held_by, lost_with
+from walrusmq.broker.cluster.leaving import HandOver, LeavingMarks, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.changes import MetadataChange
@@ -34,6 +34,7 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, UnsupportedVersion
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
+from walrusmq.runtime.plurals import counted
 from walrusmq.runtime.shell_commands import command
 from walrusmq.runtime.tasks import Tasks
 
@@ -73,7 +74,7 @@ def _check_majority(node_id: int, left: Set[int], reached: Set[int]) -> None:
     silent = sorted(left - reached)
     if 2 * len(silent) >= len(left):
         raise NoMajorityLeft(
-            f"without node {node_id}, {format_count(len(left), 'node')} would vote, and {len(silent)} of them"
+            f"without node {node_id}, {counted(len(left), 'node')} would vote, and {len(silent)} of them"
             f" can't be reached ({', '.join(map(str, silent))}): that leaves no majority. Start them first"
         )
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from walrusmq.runtime.bounded_dict import BoundedDict
+
 #: The limit on producers whose newest connection is remembered. Each takes about 200 bytes.
 MAX_KEPT = 10_000
 
@@ -17,7 +19,7 @@ class NewestConnections:
     """When the newest connection of each producer was opened. The least recently used producers are forgotten."""
 
     def __init__(self) -> None:
-        self._opened_at: dict[Hashable, float] = {}
+        self._opened_at: BoundedDict[Hashable, float] = BoundedDict(MAX_KEPT)
 
     def is_old(self, producer: Hashable, opened_at: float) -> bool:
         """Whether the producer has used a newer connection, and so has given this one up."""
@@ -26,5 +28,3 @@ class NewestConnections:
     def record(self, producer: Hashable, opened_at: float) -> None:
         """Record that a coordinator has accepted a request from the connection that was opened at ``opened_at``."""
         self._opened_at[producer] = max(opened_at, self._opened_at.pop(producer, opened_at))
-        if len(self._opened_at) > MAX_KEPT:
-            del self._opened_at[next(iter(self._opened_at))]

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.protocol.messages.describe_groups import Rebalance
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.log_budget import LogBudget, shortened
 
 logger = logging.getLogger("walrusmq.groups")
@@ -109,7 +110,7 @@ class Rebalances:
         self._living: dict[str, History] = {}
         self._empty: dict[str, History] = {}
         """Both have the group with the oldest change first."""
-        self._notes: dict[tuple[str, str], Note] = {}
+        self._notes: BoundedDict[tuple[str, str], Note] = BoundedDict(MAX_NOTES)
 
     def of(self, group_id: str) -> History | None:
         """A group's history, unless nothing has happened or it was forgotten."""
@@ -139,8 +140,6 @@ class Rebalances:
         self._notes.pop(key, None)
         if note.text:
             self._notes[key] = note
-            if len(self._notes) > MAX_NOTES:
-                del self._notes[next(iter(self._notes))]
 
     def record(self, change: Change) -> None:
         """Log a change, and keep it."""

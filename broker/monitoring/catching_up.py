@@ -19,6 +19,7 @@ from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.placement.members import members_without_move
 from walrusmq.protocol.features import Feature
+from walrusmq.runtime.plurals import counted
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.log_config import LogConfig
@@ -191,13 +192,9 @@ class CatchingUp:
 
         lacking = await node.slicer.run(lacking_on(me, node.image, node.led.log_config))
         if lacking.open_segments:
-            lines.append(f"waiting to be an in-sync replica of {_format_count(lacking.open_segments, 'partition')}")
+            lines.append(f"waiting to be an in-sync replica of {counted(lacking.open_segments, 'partition')}")
         if lacking.sealed_segments:
-            segments = _format_count(lacking.sealed_segments, "sealed segment")
+            segments = counted(lacking.sealed_segments, "sealed segment")
             lines.append(f"waiting for copies of {segments} ({lacking.size_bytes / 1e6:,.1f} MB)")
 
         return lines, lacking.open_segments + lacking.sealed_segments if is_complete else float("inf")
-
-
-def _format_count(number: int, thing: str) -> str:
-    return f"{number:,} {thing}{'' if number == 1 else 's'}"

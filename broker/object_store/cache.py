@@ -18,6 +18,7 @@ from itertools import count
 from typing import cast
 
 from walrusmq.runtime.background import Background
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.files import Buffer, Files
 from walrusmq.runtime.whole_files import remove_if_present, write_exactly
 from walrusmq.segments.log.handles import HandlePool, LogFile
@@ -109,7 +110,7 @@ class BlockCache:
         self._passed: OrderedDict[Key, None] = OrderedDict()
         """The cached blocks that were read to their end once, and not again, oldest first."""
         self._passed_bytes = 0
-        self._remembered: OrderedDict[Key, None] = OrderedDict()
+        self._remembered: BoundedDict[Key, None] = BoundedDict(MAX_REMEMBERED)
         """The blocks that were read to their end, including evicted blocks."""
 
         self._in_memory: OrderedDict[Key, None] = OrderedDict()
@@ -140,13 +141,11 @@ class BlockCache:
     def finish(self, key: Key) -> None:
         """Record that a read has reached the block's end."""
         if key in self._remembered:
-            self._remembered.move_to_end(key)
+            self._remembered.use(key)
             return
 
         self._remembered[key] = self._passed[key] = None
         self._passed_bytes += self._blocks[key].cost_bytes
-        if len(self._remembered) > MAX_REMEMBERED:
-            self._remembered.popitem(last=False)
 
     def reserve(self, key: Key, size_bytes: int, indexes: SegmentIndexes, *, is_awaited: bool) -> CachedBlock | None:
         """Make room for a block, if that is possible now. Read-ahead leaves half of the cache to waiting readers."""

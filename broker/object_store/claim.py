@@ -8,7 +8,6 @@ folder, which has a random name. The *label*, an object in the folder, shows tha
 from __future__ import annotations
 
 import logging
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -19,6 +18,7 @@ from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.shell_commands import backticked, quote
 from walrusmq.runtime.tasks import SharedWork, all_of
 
@@ -59,7 +59,7 @@ class Claim:
         self._checked = ""
         self._confirmed = "", -1
         """The folder of this node's last turn, and the index of the metadata log that was applied before that turn."""
-        self._made: OrderedDict[str, None] = OrderedDict()
+        self._made: BoundedDict[str, None] = BoundedDict(MAX_MADE)
         """The keys that were stored since this node started. Kept only if the store may lack conditional writes."""
         self._on_emptied = on_emptied
         """Called when the folder's label was missing, because other objects may then be missing too."""
@@ -113,8 +113,6 @@ class Claim:
         """Record that this cluster is creating an object, and so may delete it later."""
         if not self._turns.is_exclusive:
             self._made[key] = None
-            if len(self._made) > MAX_MADE:
-                self._made.popitem(last=False)
 
     def may_delete(self, key: str) -> bool:
         return is_in_folder(key, self._image.store.folder) and (bool(self._turns.is_exclusive) or key in self._made)

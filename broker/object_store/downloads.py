@@ -6,7 +6,7 @@ An object consists of *blocks* of batches, and a *table* with their positions an
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, contextmanager
 from functools import partial
@@ -16,6 +16,7 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreErro
 from walrusmq.broker.object_store.objects import Block, CorruptObject, Table
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.records.crc import crc32c
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.files import Buffer
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.segment import SealedSegment
@@ -48,8 +49,7 @@ class Downloads:
         self._others: dict[str, Bucket] = {}
         """Other stores, by URL. After a restore, segments may still be in the old cluster's store."""
         self._metrics = metrics
-        self._tables: OrderedDict[str, Table] = OrderedDict()
-        self._table_bytes = 0
+        self._tables: BoundedDict[str, Table] = BoundedDict(MAX_TABLE_BYTES, size_of=lambda table: table.size_bytes)
         self._table_slots = asyncio.Semaphore(TABLES_AT_ONCE)
         self._work = SharedWork()
         self._on_fault = on_fault
@@ -62,10 +62,7 @@ class Downloads:
 
     def known_table(self, segment: SealedSegment) -> Table | None:
         """The segment's table, if it is in memory."""
-        table = self._tables.get(segment.stored_key)
-        if table is not None:
-            self._tables.move_to_end(segment.stored_key)
-        return table
+        return self._tables.use(segment.stored_key)
 
     async def table(self, segment: SealedSegment) -> Table:
         return self.known_table(segment) or await self._work.outcome(segment.stored_key, partial(self._keep, segment))
@@ -132,9 +129,6 @@ class Downloads:
     async def _keep(self, segment: SealedSegment) -> Table:
         async with self._table_slots:
             table = self._tables[segment.stored_key] = await self.read_table(segment)
-        self._table_bytes += table.size_bytes
-        while self._table_bytes > MAX_TABLE_BYTES and len(self._tables) > 1:
-            self._table_bytes -= self._tables.popitem(last=False)[1].size_bytes
         return table
 
     async def read_table(self, segment: SealedSegment) -> Table:

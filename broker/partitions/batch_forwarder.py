@@ -266,7 +266,7 @@ class BatchForwarder:
             queue.timer.cancel()
             queue.timer = asyncio.get_running_loop().call_soon(self._resume, queue)
 
-    async def finish(self) -> None:
+    async def cancel(self) -> None:
         """Cancel the work in progress."""
         self._is_finished = True
         await self._tasks.end()
@@ -369,13 +369,13 @@ class BatchForwarder:
         if load.unsent.get(senders) is request:
             del load.unsent[senders]
 
-        outcomes = await self._outcomes(leader, request.parts)
+        outcomes = await self._send_parts(leader, request.parts)
         load.requests -= 1
         load.size_bytes -= request.size_bytes
 
         for part, part_outcomes in zip(request.parts, outcomes, strict=True):
             part.outcomes = part_outcomes
-            self._judge_answered(part.queue)
+            self._handle_answered(part.queue)
 
         while load.queues and not load.is_full:
             waiting = next(iter(load.queues))
@@ -384,7 +384,7 @@ class BatchForwarder:
         for part in request.parts:
             self._advance(part.queue)
 
-    async def _outcomes(self, leader: int, parts: list[_Part]) -> list[Sequence[Outcome]]:
+    async def _send_parts(self, leader: int, parts: list[_Part]) -> list[Sequence[Outcome]]:
         """Send one request, and return the outcomes of each part's batches."""
         for part in parts:
             part.is_sent = True
@@ -407,19 +407,19 @@ class BatchForwarder:
             return [_outcomes_in(answer, part) for answer, part in zip(answers, parts, strict=True)]
         return [[error] * len(part.batches) for part in parts]
 
-    def _judge_answered(self, queue: _Queue) -> None:
+    def _handle_answered(self, queue: _Queue) -> None:
         """Process the outcomes of a queue's parts in order, although the responses come in any order."""
         while queue.in_flight and (outcomes := queue.in_flight[0].outcomes) is not None:
             queue.is_confirmed = True
             for batch, outcome in zip(queue.in_flight.popleft().batches, outcomes, strict=True):
-                self._judge(queue, batch, outcome)
+                self._handle_outcome(queue, batch, outcome)
 
         if not queue.refused:
             queue.tries = 0
         elif not queue.in_flight:
             self._retry_later(queue)
 
-    def _judge(self, queue: _Queue, batch: QueuedBatch, outcome: Outcome) -> None:
+    def _handle_outcome(self, queue: _Queue, batch: QueuedBatch, outcome: Outcome) -> None:
         if isinstance(outcome, KafkaError):
             is_gap = outcome.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
             if is_gap and (batch.sender in queue.refused or self._is_behind_gap(queue, batch)):

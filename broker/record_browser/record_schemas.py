@@ -19,6 +19,7 @@ from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.runtime.background import Pace
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.framing import Framed, unframe
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
@@ -61,7 +62,7 @@ class SchemaCache:
     """Caches parsed schemas between pages, since a search loads many pages. Only one thread uses it at a time."""
 
     def __init__(self) -> None:
-        self._kept: dict[tuple[object, SchemaText], CachedSchema] = {}
+        self._kept: BoundedDict[tuple[object, SchemaText], CachedSchema] = BoundedDict(MAX_KEPT)
         self._failure = ""
         self._failing_until_s = 0.0
 
@@ -80,8 +81,6 @@ class SchemaCache:
 
             raise
         self._kept[permissions, text] = kept
-        if len(self._kept) > MAX_KEPT:
-            del self._kept[next(iter(self._kept))]
         return text.schema_type, kept.schema
 
 

@@ -46,7 +46,7 @@ def _is_older(found: UnreferencedObject, source: Source) -> bool:
     return begun_at(found.key) <= source.name.log_index and found.modified_ms < source.name.taken_ms - CLOCKS_APART_MS
 
 
-def is_made_up_for(stale: StalePartition, partition: PartitionImage, unreadable: Container[str]) -> bool:
+def is_gap_recovered(stale: StalePartition, partition: PartitionImage, unreadable: Container[str]) -> bool:
     """Whether the restore has found all that the snapshot lacks, in segments that compaction hasn't changed."""
     offset = stale.first_offset
     for segment in partition.sealed:

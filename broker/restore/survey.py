@@ -24,6 +24,7 @@ from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.clock import is_ahead, is_dated
+from walrusmq.runtime.plurals import first_few
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
@@ -286,7 +287,7 @@ class Survey:
         if stale is None:
             return
 
-        if staleness.is_made_up_for(stale, partition, faults):
+        if staleness.is_gap_recovered(stale, partition, faults):
             del self.stale[topic.name, index]
             return
 
@@ -345,19 +346,14 @@ class Survey:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
         if self.later_segments:
             lines.append(f"segments that were stored after the snapshot, and come back too: {self.later_segments:,}")
-        if self._lacking_tombstones:
+        if named := first_few(sorted(self._lacking_tombstones), MAX_NAMED):
             lines.append(
-                f"keys that were deleted after the snapshot may be back in {_first_few(self._lacking_tombstones)}: "
+                f"keys that were deleted after the snapshot may be back in {named}: "
                 "compaction may have removed their tombstones"
             )
         if empty := [topic.name for topic in topics if not any(chain.sealed for chain in topic.partitions)]:
-            lines.append(f"these topics had no stored segment, and are empty: {_first_few(empty)}")
+            lines.append(f"these topics had no stored segment, and are empty: {first_few(sorted(empty), MAX_NAMED)}")
         return lines
 
     def _topics(self) -> list[TopicImage]:
         return [topic for topic in self._image.topics.values() if topic.name not in INTERNAL_TOPICS]
-
-
-def _first_few(names: Collection[str]) -> str:
-    more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
-    return ", ".join(sorted(names)[:MAX_NAMED]) + more

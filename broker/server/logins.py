@@ -28,6 +28,7 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.background import FairThreads
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.log_budget import LogBudget
@@ -113,9 +114,9 @@ class Logins:
         self._sessions: dict[str, set[LoginSession]] = {}
 
         #: By address: when its failures will be forgotten, at `FAILURES_PER_S`.
-        self._forgiven_at: dict[str, float] = {}
+        self._forgiven_at: BoundedDict[str, float] = BoundedDict(MAX_REMEMBERED)
         #: By user: the credential that a password has matched, and a keyed hash to recognize that password next time.
-        self._recognized: dict[str, tuple[Credential, bytes]] = {}
+        self._recognized: BoundedDict[str, tuple[Credential, bytes]] = BoundedDict(MAX_REMEMBERED)
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)
         #: By user: the one kind of credential that has just been changed, and the timer that warns about the other
@@ -188,7 +189,7 @@ class Logins:
     def _count_guess(self, host: str) -> None:
         now_s = perf_counter()
         forgiven_at = max(now_s, self._forgiven_at.get(host, 0.0)) + 1 / FAILURES_PER_S
-        _remember(self._forgiven_at, host, min(forgiven_at, now_s + 2 * FAILURE_BURST / FAILURES_PER_S))
+        self._forgiven_at[host] = min(forgiven_at, now_s + 2 * FAILURE_BURST / FAILURES_PER_S)
 
     def count_success(self, mechanism: str) -> None:
         """Count a connection's login."""
@@ -230,7 +231,7 @@ class Logins:
         if matched is None or matched != self.newest_credential(name):  # the password may have changed meanwhile
             raise self._wrong_password(name, *self._usable_kinds)
 
-        _remember(self._recognized, name, (matched, mark))
+        self._recognized[name] = (matched, mark)
         return Grant(name, matched, is_by_password=True)
 
     @property
@@ -394,11 +395,3 @@ class Logins:
 
         if only_name is not None:
             self._recognized.pop(only_name, None)
-
-
-def _remember(table: dict[str, T], key: str, value: T) -> None:
-    """Store a value, and drop the oldest one if the table is full."""
-    table.pop(key, None)
-    table[key] = value
-    if len(table) > MAX_REMEMBERED:
-        del table[next(iter(table))]

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from walrusmq.runtime.bounded_dict import BoundedDict
+
 MAX_CLIENTS = 100
 """Beyond this number, the client that was refused longest ago is forgotten."""
 MAX_REASON_LENGTH = 500
@@ -32,7 +34,7 @@ class RefusedClients:
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
-        self._clients: dict[tuple[str, str], RefusedClient] = {}
+        self._clients: BoundedDict[tuple[str, str], RefusedClient] = BoundedDict(MAX_CLIENTS)
         """By host and reason. The one that was refused longest ago comes first."""
 
     def add(self, host: str, why: str, *, attempts: int = USUAL_ATTEMPTS) -> None:
@@ -47,8 +49,6 @@ class RefusedClients:
         client.last_s = now_s
 
         self._clients[key] = client
-        if len(self._clients) > MAX_CLIENTS:
-            del self._clients[next(iter(self._clients))]
 
     def find_lasting(self) -> list[RefusedClient]:
         """The clients that seem unable to get in."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections import OrderedDict
 from collections.abc import Callable, Hashable
 
 from walrusmq.protocol.errors import InvalidRecord, KafkaError
@@ -12,6 +11,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.protocol.records.varints import read_varint
+from walrusmq.runtime.bounded_dict import BoundedDict
 
 #: A batch below both sizes is sent whole: that costs less than cutting it.
 MIN_BYTES = 4096
@@ -84,9 +84,8 @@ class BatchCuts:
     """
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[Hashable, _Unpacked | None] = OrderedDict()
+        self._kept: BoundedDict[Hashable, _Unpacked | None] = BoundedDict(MAX_KEPT_BYTES, size_of=_bytes_of)
         """The recently cut batches, least recently used first. The value is None for a batch that can't be cut."""
-        self._kept_bytes = 0
 
     def cut(
         self, partition_key: Hashable, header: BatchHeader, read: Callable[[], bytes], first: int, last: int
@@ -102,21 +101,12 @@ class BatchCuts:
         key = partition_key, header.base_offset, header.crc
         try:
             if key not in self._kept:
-                self._keep(key, _Unpacked(read()))
-            self._kept.move_to_end(key)
-            unpacked = self._kept[key]
+                self._kept[key] = _Unpacked(read())
+            unpacked = self._kept.use(key)
             return None if unpacked is None else unpacked.cut(first, last)
         except KafkaError:
-            self._keep(key, None)
+            self._kept[key] = None
             return None
-
-    def _keep(self, key: Hashable, unpacked: _Unpacked | None) -> None:
-        if key in self._kept:
-            self._kept_bytes -= _bytes_of(self._kept.pop(key))
-        self._kept_bytes += _bytes_of(unpacked)
-        while self._kept and self._kept_bytes > MAX_KEPT_BYTES:
-            self._kept_bytes -= _bytes_of(self._kept.popitem(last=False)[1])
-        self._kept[key] = unpacked
 
 
 def _bytes_of(unpacked: _Unpacked | None) -> int:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import group_configs
 from walrusmq.broker.shares.share_partition import MAX_WINDOW, Rules
+from walrusmq.runtime.iso_durations import parse_iso_duration_ms
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
-
-_UNIT_MS = {"D": 86_400_000, "H": 3_600_000, "M": 60_000, "S": 1000}
 
 
 class GroupRules:
@@ -44,7 +42,9 @@ class GroupRules:
             return partition.log_start_offset
         if reset == "latest":
             return latest
-        since_ms = max(0, self._node.clock.now_ms() - duration_ms(reset.partition(":")[2]))
+        age_ms = parse_iso_duration_ms(reset.partition(":")[2])
+        assert age_ms is not None, "the config was checked when it was set"
+        since_ms = max(0, self._node.clock.now_ms() - age_ms)
         found = await offset_for_timestamp(partition, since_ms)
         return latest if found is None else found[1]
 
@@ -62,9 +62,3 @@ class GroupRules:
             dead_letter_topic=text("errors.deadletterqueue.topic.name"),
             copies_dead_records=text("errors.deadletterqueue.copy.record.enable") == "true",
         )
-
-
-def duration_ms(text: str) -> int:
-    """Convert a valid ISO 8601 duration, such as ``P1DT2H``, to milliseconds."""
-    parts = re.split("([DHMS])", text.upper().replace(",", ".").replace("T", "").removeprefix("P"))
-    return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in zip(parts[:-1:2], parts[1::2], strict=True))

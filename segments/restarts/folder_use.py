@@ -74,8 +74,8 @@ class FolderStamps:
             was_clean=files.exists(f"{folder}/{CLEAN_SHUTDOWN_FILE}"),
         )
 
-    def keep(self, verdict: FolderVerdict) -> None:
-        """Make the outdated parts count as such until `renew`, because a start removes evidence. Raises OSError."""
+    def void_outdated_stamps(self, verdict: FolderVerdict) -> None:
+        """Persist the verdict until `renew`, so that it survives a crash during startup. Raises OSError."""
         for path in (f"{self._folder}/{name}" for name in verdict.copied_parts):
             if not (verdict.demands(Action.ALLOW_MOVE) and read_stamp(self._files, path) is Stamp.FOREIGN):
                 void_stamp(self._files, path)

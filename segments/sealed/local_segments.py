@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -12,6 +11,7 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.background import Pace
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.partition_folder import PartitionFolder
@@ -64,7 +64,7 @@ class LocalSegments:
         self._files = resources.files
         self._searches = resources.searches
         self._folder_of = folder_of
-        self._logs: OrderedDict[Key, SealedLog] = OrderedDict()
+        self._logs: BoundedDict[Key, SealedLog] = BoundedDict(MAX_OPEN, on_evicted=lambda log: log.close())
 
     async def read(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
         """Intact batches, starting with the one that holds `offset`. Empty if there are none at or after it.
@@ -128,14 +128,10 @@ class LocalSegments:
         self._logs.clear()
 
     def _log(self, held: LocalSegment) -> SealedLog:
-        log = self._logs.get(key := held.key)
+        log = self._logs.use(key := held.key)
         if log is None:
             folder = self._folder_of(held.topic, held.topic_id, held.index)
             log = self._logs[key] = self._resources.make_sealed_log(folder, held.segment)
-            if len(self._logs) > MAX_OPEN:
-                self._logs.popitem(last=False)[1].close()
-        else:
-            self._logs.move_to_end(key)
         return log
 
     def _read(self, region: FileRegion, end: int, index: OffsetIndex, place: LogPlace) -> BatchRange:

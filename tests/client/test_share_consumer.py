@@ -227,7 +227,7 @@ async def test_process_holds_only_what_it_works_on_and_releases_that_when_cancel
         processing.cancel()
         async with asyncio.timeout(20):
             again = await take(other, 3)
-        count = 1 if again[0]._hold.limit.can_put_back else 2
+        count = 1 if again[0]._lock.limit.can_put_back else 2
         assert seen(again) == [(offset, count) for offset in range(3)]
 
 

@@ -166,7 +166,7 @@ async def test_each_way_of_giving_a_job_up_is_logged(walrus, has_own_fields, way
         job = await consumer.getone()
         assert "given up" not in caplog.text
         if way == "lose":
-            job._hold.session.connection.close()
+            job._lock.session.connection.close()
             await until(lambda: "given up" in caplog.text)
         elif way != "close":
             getattr(consumer, way)(job)
@@ -370,7 +370,7 @@ async def test_a_lock_is_renewed_by_the_duration_that_it_was_given_with(walrus):
     send_each(walrus, "jobs", "a")
     await configure(walrus, "share.record.lock.duration.ms", "15000")
     async with worker(walrus) as consumer:
-        hold = (await consumer.getone())._hold
+        hold = (await consumer.getone())._lock
         await configure(walrus, "share.record.lock.duration.ms", "60000")
         await consumer.getmany()
         hold.is_kept = True

@@ -14,6 +14,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import command, json_option
 from walrusmq.cli.topics.command import delete_scratch
+from walrusmq.client.network.servers import Servers
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Producer
@@ -42,7 +43,7 @@ AT_ONCE = 1_000
 )
 @json_option
 @bootstrap_option
-async def bench(records: int, size: int, as_json: bool, bootstrap: str) -> None:
+async def bench(records: int, size: int, as_json: bool, bootstrap: Servers) -> None:
     """Measure a broker's throughput and latency.
 
     The records go to a temporary topic. This command is a Python client, so it may be the bottleneck for a fast broker.

@@ -18,6 +18,7 @@ from walrusmq.cli.produce.deliveries import sending
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import TopicPartition
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR
 
 CURSOR = GET_CURSOR
@@ -30,7 +31,7 @@ ASSIGNMENT_TIMEOUT_S = 30.0
 @click.argument("topic")
 @json_option
 @bootstrap_option
-async def register(topic: str, as_json: bool, bootstrap: str) -> None:
+async def register(topic: str, as_json: bool, bootstrap: Servers) -> None:
     """Create a topic unless it exists."""
     from walrusmq.client import Admin
     from walrusmq.client.errors import BrokerError
@@ -50,7 +51,7 @@ async def register(topic: str, as_json: bool, bootstrap: str) -> None:
 @click.argument("value")
 @json_option
 @bootstrap_option
-async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
+async def put(topic: str, value: str, as_json: bool, bootstrap: Servers) -> None:
     """Append an entry to a topic."""
     from walrusmq.client import Admin, Producer
 
@@ -67,7 +68,7 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
 @click.option("--cursor", default=CURSOR, metavar="NAME", help="Readers with the same name share the entries.")
 @json_option
 @bootstrap_option
-async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
+async def get(topic: str, cursor: str, as_json: bool, bootstrap: Servers) -> int:
     """Print the next entry of a topic.
 
     All readers share a cursor on the broker, so each entry is printed once. An entry that can't be printed stays in

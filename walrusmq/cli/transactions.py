@@ -15,6 +15,7 @@ from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ def transactions() -> None:
 )
 @json_option
 @bootstrap_option
-async def list_transactions(shows_all: bool, as_json: bool, bootstrap: str) -> None:
+async def list_transactions(shows_all: bool, as_json: bool, bootstrap: Servers) -> None:
     """List the open transactions, oldest first."""
     from walrusmq.client.admin.admin import Admin
 
@@ -70,7 +71,7 @@ async def list_transactions(shows_all: bool, as_json: bool, bootstrap: str) -> N
 @click.argument("name", metavar="TRANSACTIONAL_ID")
 @json_option
 @bootstrap_option
-async def describe(name: str, as_json: bool, bootstrap: str) -> None:
+async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
     """Show a transaction, and how far it holds readers back."""
     from walrusmq.client.admin.admin import Admin
 
@@ -95,7 +96,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def abort(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
+async def abort(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Abort an open transaction, so that readers can continue.
 
     Its producer is fenced, and has to be started again.

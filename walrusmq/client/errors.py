@@ -9,13 +9,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from walrusmq._pickling import PicklableError
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.plurals import counted
 
 T = TypeVar("T")
-
-
-def counted(number: int, thing: str) -> str:
-    """``1 record``, ``2 records``."""
-    return f"{number} {thing}{'' if number == 1 else 's'}"
 
 
 class ClientError(PicklableError):

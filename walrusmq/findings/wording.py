@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from itertools import pairwise
 
+from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.plurals import some_of as some_of
 from walrusmq.runtime.shell_commands import command as command
 
 SECONDS_PER_UNIT = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
 
-
-def count(number: int, thing: str) -> str:
-    """Format a number with its noun, such as ``1 record`` or ``2,000 records``."""
-    return f"{number:,} {thing}{'' if number == 1 else 's'}"
-
-
-def some_of(names: Sequence[str], total: int) -> str:
-    """Join the names, and add "and N more" if there are fewer of them than ``total``."""
-    return ", ".join(names) + (f" and {total - len(names):,} more" if total > len(names) else "")
+count = counted
 
 
 def roughly(seconds: float) -> str:

@@ -19,4 +19,5 @@
   ``folder_lock``, and the ``user_folder`` where they find each other.
 - ``walrusmq run`` starts a ``guarded_command``. ``shell_commands`` are those that we print for people to paste.
 - Limits: those of the ``process``, a ``fair_share`` for each client, and the ``log_budget`` for floods of lines.
+- Small things: a ``bounded_dict``, ``plurals`` and ``iso_durations``.
 """

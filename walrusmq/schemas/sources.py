@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any, NamedTuple
 
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.schema import Problem, Schema
 
@@ -34,9 +35,10 @@ class Sources:
     """A cache of parsed schemas, for one thread. Each method may raise ``InvalidSchema`` or ``MissingExtra``."""
 
     def __init__(self) -> None:
-        self._cache: dict[bytes, tuple[Schema, int]] = {}
+        self._cache: BoundedDict[bytes, tuple[Schema, int]] = BoundedDict(
+            MAX_CACHED_BYTES, size_of=lambda entry: entry[1]
+        )
         """Each schema with its size. The most recently used is last."""
-        self._cached_bytes = 0
 
     def canonical(self, source: Source, normalize: bool) -> str:
         """The text that is stored."""
@@ -88,11 +90,8 @@ class Sources:
                 parse = kind.parse if source.is_new else kind.parse_stored
                 schema = parse(source.text, named)
                 entry = schema, max(len(source.text), MIN_CHARGED_BYTES)
-                self._cached_bytes += entry[1]
 
             self._cache[key] = entry
-            while self._cached_bytes > MAX_CACHED_BYTES:
-                self._cached_bytes -= self._cache.pop(next(iter(self._cache)))[1]
             done[id(source)] = key, entry[0]
         return done[id(source)]
 

@@ -326,10 +326,10 @@ class AssignedGroup(ABC):
             records += yield from self._member_records(member_id, old, members.get(member_id))
         return records
 
-    def keep(self, now_ms: int | None) -> None:
+    def commit_changes(self, now_ms: int | None) -> None:
         """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._stored is None and now_ms is None:
-            self._step_back()
+            self._restore_predecessor()
             return
         changed = list(self.members.before)
         self._stored = self._storing
@@ -340,10 +340,10 @@ class AssignedGroup(ABC):
             self._counted_epoch = self.generation
             self._rebalanced()
 
-    def undo(self, error: KafkaError, now_ms: int) -> None:
+    def roll_back(self, error: KafkaError, now_ms: int) -> None:
         """Roll back this round's changes, because their write has failed."""
         if self._stored is None:
-            self._step_back()
+            self._restore_predecessor()
             return
 
         changed = list(self.members.before)
@@ -432,7 +432,7 @@ class AssignedGroup(ABC):
         self._limits.memory.give_back(self._owner, self._charged_bytes)
         self._charged_bytes = size_bytes
 
-    def _step_back(self) -> None:
+    def _restore_predecessor(self) -> None:
         """Remove this group from its shard, because its first round stored nothing."""
         self._give_way(self, None)
 

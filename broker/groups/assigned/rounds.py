@@ -48,10 +48,10 @@ class MutableGroup(Protocol):
     def changes(self) -> Steps[list[StateRecord]]:
         """The records that store this round's changes."""
 
-    def keep(self, now_ms: int | None) -> None:
+    def commit_changes(self, now_ms: int | None) -> None:
         """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
 
-    def undo(self, error: KafkaError, now_ms: int) -> None:
+    def roll_back(self, error: KafkaError, now_ms: int) -> None:
         """Roll back this round's changes, because their write has failed."""
 
 
@@ -111,7 +111,7 @@ class Rounds:
             self.effects.append(Write(records, lambda *outcome: self._written(state, *outcome), self._timed_out))
         else:
             self._answer()
-            state.keep(None)
+            state.commit_changes(None)
             self._begin(state)
 
     def _written(self, state: MutableGroup, outcome: int | KafkaError, now_ms: int) -> None:
@@ -119,10 +119,10 @@ class Rounds:
         if isinstance(outcome, KafkaError):
             self._refuse(self._in_round, self._refusal(outcome))
             self._answer()
-            state.undo(outcome, now_ms)
+            state.roll_back(outcome, now_ms)
         else:
             self._answer()
-            state.keep(now_ms)
+            state.commit_changes(now_ms)
         self._begin(state)
 
     def _refusal(self, error: KafkaError) -> KafkaError:

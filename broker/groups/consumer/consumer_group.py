@@ -177,7 +177,7 @@ class ConsumerGroup(AssignedGroup):
         records = yield from super().changes()
         return records if self._predecessor is None else [*self._predecessor.tombstones(), *records]
 
-    def keep(self, now_ms: int | None) -> None:
+    def commit_changes(self, now_ms: int | None) -> None:
         """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._successor is not None:
             self._report_causes()
@@ -185,14 +185,14 @@ class ConsumerGroup(AssignedGroup):
             return
         if self._predecessor is not None and now_ms is not None:
             self._retire_predecessor(RebalanceInProgress(f"group {self.group_id} has become a consumer group"))
-        super().keep(now_ms)
+        super().commit_changes(now_ms)
 
-    def undo(self, error: KafkaError, now_ms: int) -> None:
+    def roll_back(self, error: KafkaError, now_ms: int) -> None:
         """Roll back this round's changes, because their write has failed."""
         if self._successor is not None and error.code in TOO_LARGE:
             self._may_downgrade = False
         self._successor = None
-        super().undo(error, now_ms)
+        super().roll_back(error, now_ms)
 
     def _epoch_record(self, plan: Plan | None) -> StateRecord:
         return epoch_record(self.group_id, plan, None if self.members else self.empty_since_ms)
@@ -241,7 +241,7 @@ class ConsumerGroup(AssignedGroup):
             records += yield from member_records(self.group_id, member_id, old, None)
         return [*records, epoch_record(self.group_id, None), group_record(self.group_id, self._successor)]
 
-    def _step_back(self) -> None:
+    def _restore_predecessor(self) -> None:
         predecessor = self._predecessor
         self._predecessor = None
         self._give_way(self, predecessor)

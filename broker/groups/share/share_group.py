@@ -197,7 +197,7 @@ class ShareGroup(AssignedGroup):
             yield
         return records + self.tombstones() if self._is_ending else records
 
-    def keep(self, now_ms: int | None) -> None:
+    def commit_changes(self, now_ms: int | None) -> None:
         """Confirm this round's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._awaited:
             self._awaited = {
@@ -207,13 +207,13 @@ class ShareGroup(AssignedGroup):
         if self._is_ending:
             self._give_way(self, None)
         else:
-            super().keep(now_ms)
+            super().commit_changes(now_ms)
 
-    def undo(self, error: KafkaError, now_ms: int) -> None:
+    def roll_back(self, error: KafkaError, now_ms: int) -> None:
         """Roll back this round's changes, because their write has failed."""
         self._is_ending = False
         self.states.undo_changes()
-        super().undo(error, now_ms)
+        super().roll_back(error, now_ms)
 
     def _blank(self, partition: PartitionId) -> ShareState:
         if partition[0] in self._awaited:

@@ -34,7 +34,6 @@ from support.wire.wire_transactions import Route, WireProducer
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node
 from walrusmq.broker.shares import led_queue, sessions
-from walrusmq.broker.shares.group_rules import duration_ms
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages import alter_share_group_offsets as altering
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
@@ -163,7 +162,6 @@ async def test_a_new_group_begins_where_its_config_says(node: Node) -> None:
             await put([node], "t", b"v")
         async with await Sharer.at(node, group=group) as a:
             assert (await a.take(1))[0][0] == first
-    assert duration_ms("p1dt2H3M4,5S") == 93_784_500
 
 
 @pytest.mark.parametrize("is_sealed", [False, True])

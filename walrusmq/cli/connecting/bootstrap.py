@@ -11,6 +11,7 @@ import click
 from click.core import ParameterSource
 
 from walrusmq.cli.parsing.commands import REACH, TARGET, Failed, Option, tell
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
 from walrusmq.runtime.shell_commands import Word
 
@@ -63,7 +64,7 @@ PROPERTIES = {
 class Conflict(NamedTuple):
     """WALRUS_BOOTSTRAP and a properties file have no address in common."""
 
-    in_variable: str
+    in_variable: Servers
     """These addresses carry the login and TLS."""
     in_file: str
     path: str
@@ -127,7 +128,7 @@ def named_cluster_options(name: str, role: str) -> Callable[[Callable[..., Any]]
     return add
 
 
-def named_cluster(name: str, other: str) -> str:
+def named_cluster(name: str, other: str) -> Servers:
     """The addresses of one of two clusters, with its login and TLS. The user must name at least one of the two."""
     given: dict[str, str] = click.get_current_context().meta.get(SECURITY, {})
     options = {key.removeprefix(f"{name}_"): value for key, value in given.items() if key.startswith(f"{name}_")}
@@ -155,9 +156,9 @@ def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | 
 
 def _resolve_bootstrap(
     on_conflict: Callable[[Conflict], None], ctx: click.Context, _: click.Parameter, text: str | None
-) -> str:
+) -> Servers:
     if ctx.resilient_parsing:  # during shell completion
-        return text or ""
+        return Servers(text or "")
 
     options: dict[str, str] = ctx.meta.get(SECURITY, {})
     properties: dict[str, str] | None = ctx.meta.get(GIVEN_PROPERTIES)
@@ -181,7 +182,7 @@ def _resolve_bootstrap(
     return servers
 
 
-def _options_to_reach(named: str | None, servers: str, options: dict[str, str]) -> list[Word]:
+def _options_to_reach(named: str | None, servers: Servers, options: dict[str, str]) -> list[Word]:
     """The options for the commands that we suggest. They name files and users, but never a password.
 
     Variables become options too, since they may have been set for one command only.
@@ -194,7 +195,7 @@ def _options_to_reach(named: str | None, servers: str, options: dict[str, str]) 
     else:
         from walrusmq.cli.connecting.local_brokers import USUAL
 
-        words += () if servers == USUAL else ("-b", str(servers))
+        words += () if servers.addresses == USUAL else ("-b", str(servers))
 
     for flag, details in SECURITY_OPTIONS.items():
         value = options.get(flag.removeprefix("--").replace("-", "_"))
@@ -222,14 +223,14 @@ def _lasting_path(text: str) -> Word | None:
     return path if os.path.isfile(path) and not str(path).startswith(("/dev/fd/", "/dev/stdin", "/proc/")) else None
 
 
-def _share_an_address(servers: str, others: str) -> bool:
+def _share_an_address(servers: Servers, others: str) -> bool:
     from walrusmq.client.network.addresses import parse_addresses
 
     try:
         addresses = parse_addresses(others)
     except ValueError:
         return False
-    return any(str(address._replace(scheme="")) in servers.split(",") for address in addresses)
+    return any(str(address._replace(scheme="")) in servers for address in addresses)
 
 
 def _warn_of_conflict(conflict: Conflict) -> None:
@@ -241,15 +242,13 @@ def _refuse_other_cluster(conflict: Conflict) -> None:
     import asyncio
 
     from walrusmq.client import Admin, ClientError
-    from walrusmq.client.network.login import SecuredServers
 
-    async def cluster_id(servers: str) -> str | None:
+    async def cluster_id(servers: Servers) -> str | None:
         async with Admin(servers, request_timeout_ms=IDENTIFY_TIMEOUT_MS) as admin:
             return (await admin.describe_cluster()).cluster_id
 
     in_variable = conflict.in_variable
-    assert isinstance(in_variable, SecuredServers), "a properties file was read"
-    in_file = SecuredServers(conflict.in_file, in_variable.ssl_context, in_variable.login)
+    in_file = Servers(conflict.in_file, in_variable.ssl_context, in_variable.login)
     advice = "Nothing was changed: unset the variable, or choose with --bootstrap"
 
     try:
@@ -261,7 +260,7 @@ def _refuse_other_cluster(conflict: Conflict) -> None:
         raise Failed(f"{conflict}, which is another cluster. {advice}")
 
 
-def _servers(text: str | None, properties: dict[str, str], options: dict[str, str]) -> str:
+def _servers(text: str | None, properties: dict[str, str], options: dict[str, str]) -> Servers:
     from walrusmq.client.network.addresses import parse_addresses
 
     if text is None:
@@ -276,7 +275,7 @@ def _servers(text: str | None, properties: dict[str, str], options: dict[str, st
     needs_tls = any(address.needs_tls for address in addresses) or any(name.startswith("tls") for name in options)
     needs_login = any(address.needs_login for address in addresses) or not LOGIN_OPTIONS.isdisjoint(options)
     if not (properties or needs_tls or needs_login):
-        return servers
+        return Servers(servers)
     return _attach_security(servers, properties, options, needs_tls=needs_tls, needs_login=needs_login)
 
 
@@ -296,10 +295,9 @@ def _properties(path: str) -> dict[str, str]:
 
 def _attach_security(
     servers: str, properties: dict[str, str], options: dict[str, str], *, needs_tls: bool, needs_login: bool
-) -> str:
+) -> Servers:
     """Attach the TLS context and the credentials to the addresses. Options override the properties file."""
     from walrusmq.cli.connecting.credentials import PASSWORD_VARIABLE, login_of, protocol_in, tls_context_of
-    from walrusmq.client.network.login import SecuredServers
 
     protocol = protocol_in(properties)
     if "user" in options and options["user"] != properties.get("sasl.username"):
@@ -313,5 +311,5 @@ def _attach_security(
     if needs_login or protocol.startswith("SASL"):
         variable = None if IS_NAMED in options else PASSWORD_VARIABLE
         login = login_of(properties, options.get("password_file"), options.get("token_file"), variable)
-        return SecuredServers(servers, context, login)
-    return SecuredServers(servers, context, None)
+        return Servers(servers, context, login)
+    return Servers(servers, context, None)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.parsing.commands import Failed, Option
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.saved_text import unquoted
 
 if TYPE_CHECKING:
@@ -105,7 +106,7 @@ def _security(urls: str) -> dict[str, Any]:
     return found
 
 
-async def own_registry(bootstrap: str) -> SchemaRegistry | None:
+async def own_registry(bootstrap: Servers) -> SchemaRegistry | None:
     """Find the cluster's own registry, and connect with the brokers' credentials and TLS.
 
     Returns None if there is no registry, or if the user may not read the nodes' configs. Raises RegistryError if the
@@ -125,18 +126,17 @@ async def own_registry(bootstrap: str) -> SchemaRegistry | None:
 
 
 async def _connect_to_own_registry(
-    url: str, cluster_id: str | None, bootstrap: str, given: dict[str, Any]
+    url: str, cluster_id: str | None, bootstrap: Servers, given: dict[str, Any]
 ) -> SchemaRegistry:
     """Connect to a registry, and check that it belongs to this cluster.
 
     With a container's mapped ports, the URL may lead to another registry, whose ids mean other schemas.
     """
-    from walrusmq.client.network.login import SecuredServers
     from walrusmq.client.registry.http import UNAUTHORIZED
     from walrusmq.client.registry.registry import RegistryError
 
-    context, login = (bootstrap.ssl_context, bootstrap.login) if isinstance(bootstrap, SecuredServers) else (None, None)
-    arguments = {"ssl_context": context, **given}
+    login = bootstrap.login
+    arguments = {"ssl_context": bootstrap.ssl_context, **given}
     try:
         found = await _client(url, {**arguments, "request_timeout_ms": FINDING_TIMEOUT_MS}).cluster_id()
     except RegistryError as error:
@@ -152,7 +152,7 @@ async def _connect_to_own_registry(
     return _client(url, arguments)
 
 
-async def _find_announced_urls(bootstrap: str) -> tuple[str | None, list[str]]:
+async def _find_announced_urls(bootstrap: Servers) -> tuple[str | None, list[str]]:
     """The cluster's id, and the URLs of its nodes' registries, at the hosts where we reach these nodes."""
     import asyncio
     from urllib.parse import urlsplit
@@ -181,7 +181,7 @@ async def _find_announced_urls(bootstrap: str) -> tuple[str | None, list[str]]:
         await cluster.close()
 
 
-async def needed_registry(bootstrap: str) -> SchemaRegistry:
+async def needed_registry(bootstrap: Servers) -> SchemaRegistry:
     """The registry that is named, or else the cluster's own. Raises Failed and RegistryError."""
     registry = await own_registry(bootstrap) if (url := named_url()) is None else named_registry(url)
     if registry is None:

@@ -25,6 +25,7 @@ from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 
 if TYPE_CHECKING:
@@ -229,7 +230,7 @@ async def consume(
     line: Line | None,
     template: Line | None,
     decode: bool | None,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> int:
     """Print the records of topics.
 

@@ -18,6 +18,7 @@ from walrusmq.cli.consume.record_lines import Line, shown_line, value_line
 from walrusmq.cli.output.terminal import is_terminal as is_terminal
 from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime import streams
 from walrusmq.runtime.system import system
 
@@ -147,7 +148,7 @@ class Printer:
         self._committing = asyncio.Lock()
 
     @contextlib.asynccontextmanager
-    async def consuming(self, bootstrap: str, *topics: str, **settings: Any) -> AsyncIterator[Consumer]:
+    async def consuming(self, bootstrap: Servers, *topics: str, **settings: Any) -> AsyncIterator[Consumer]:
         """Run a consumer for the block. However the block ends, what was written out is committed.
 
         The exception is a pipe whose reader has exited early: programs such as ``head`` drop some of what they read.

@@ -14,6 +14,7 @@ from walrusmq.cli.consume.record_output import LEAVING_READER_S, Output
 from walrusmq.cli.parsing.commands import Failed, count, report, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.shell_commands import command
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ HAS_BEGUN = "--from-beginning only applies to a new share group"
 
 
 async def consume_shared(
-    bootstrap: str,
+    bootstrap: Servers,
     topics: Sequence[str],
     group: str,
     line: Line,
@@ -75,7 +76,7 @@ async def consume_shared(
     return FAILED if worker.has_failed else 0
 
 
-async def _report_backlog(bootstrap: str, topics: Sequence[str], group: str) -> None:
+async def _report_backlog(bootstrap: Servers, topics: Sequence[str], group: str) -> None:
     """A fetch is also empty while its records are being downloaded, so the queue may only have seemed empty."""
     from walrusmq.client import Admin
 

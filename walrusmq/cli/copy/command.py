@@ -11,6 +11,7 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import named_cluster, named_cluster_options
 from walrusmq.cli.parsing.commands import Failed, command, count, json_option, show_result
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.tasks import shielded
 
 if TYPE_CHECKING:
@@ -131,7 +132,7 @@ async def copy(
     return 0 if allow_differences or (is_equal and not progress.has_failed) else FAILED
 
 
-def _servers() -> tuple[str, str]:
+def _servers() -> tuple[Servers, Servers]:
     from walrusmq.cli.copy.sides import with_flags_of
 
     found = []

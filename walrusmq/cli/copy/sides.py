@@ -21,6 +21,7 @@ from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets.lookups import find_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
@@ -68,7 +69,7 @@ class Side(Admin):
     make it raise SideFailed too.
     """
 
-    def __init__(self, name: str, option: str, servers: str) -> None:
+    def __init__(self, name: str, option: str, servers: Servers) -> None:
         super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id="walrusmq-copy")
         self.name = name
         self.option = option

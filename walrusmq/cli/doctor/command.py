@@ -16,7 +16,7 @@ from walrusmq._extras import the_extra
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.doctor.client_checks import check_applications
-from walrusmq.cli.doctor.login_checks import advice_for, described_login, is_exposed, login_in
+from walrusmq.cli.doctor.login_checks import advice_for, described_login, is_exposed
 from walrusmq.cli.doctor.tls_checks import HandshakeResult, served_by, tls_advice
 from walrusmq.cli.nodes.listing import described
 from walrusmq.cli.output.explanations import explained
@@ -24,6 +24,7 @@ from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import Failed, aimed, command, json_option, tell
 from walrusmq.cli.transactions import oldest_first
 from walrusmq.client.errors import ClientError, ConnectError
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings.applications import OpenTransaction, long_transactions
 from walrusmq.findings.cluster import about_cluster, states
 from walrusmq.findings.finding import Finding, Verdict, from_wire, ok, problem, warning, worst_first
@@ -56,7 +57,7 @@ COLORS = {Verdict.GOOD: "green", Verdict.WARNING: "yellow", Verdict.BAD: "red"}
 @command("doctor")
 @json_option
 @bootstrap_option
-async def doctor(as_json: bool, bootstrap: str) -> int:
+async def doctor(as_json: bool, bootstrap: Servers) -> int:
     """Check this machine and a cluster, and say what to fix.
 
     It checks each node's address, version, clock, disk, rack, ports and certificates, and whether it enforces ACLs.
@@ -89,7 +90,7 @@ def _has_problem(findings: list[Finding]) -> bool:
     return any(finding.verdict is Verdict.BAD for finding in findings)
 
 
-async def diagnose(bootstrap: str) -> list[Finding]:
+async def diagnose(bootstrap: Servers) -> list[Finding]:
     """All findings about this machine and a cluster, the worst first."""
     from walrusmq.client.admin.admin import Admin
 
@@ -109,8 +110,8 @@ async def diagnose(bootstrap: str) -> list[Finding]:
     return worst_first(findings)
 
 
-def _login(bootstrap: str) -> list[Finding]:
-    login = login_in(bootstrap)
+def _login(bootstrap: Servers) -> list[Finding]:
+    login = bootstrap.login
     if login is None:
         return []
 
@@ -120,7 +121,7 @@ def _login(bootstrap: str) -> list[Finding]:
     return findings
 
 
-async def _connection_advice(error: ClientError, bootstrap: str) -> str:
+async def _connection_advice(error: ClientError, bootstrap: Servers) -> str:
     if isinstance(error, ConnectError) and error.reason == ConnectError.LOGIN:
         return await advice_for(error, bootstrap)
 
@@ -133,7 +134,7 @@ async def _connection_advice(error: ClientError, bootstrap: str) -> str:
     )
 
 
-async def _check_cluster(admin: Admin, bootstrap: str) -> AsyncIterator[list[Finding]]:
+async def _check_cluster(admin: Admin, bootstrap: Servers) -> AsyncIterator[list[Finding]]:
     """Yield the findings of each step, so that they are kept if a later step raises a ClientError."""
     try:
         cluster = await described(admin)
@@ -190,7 +191,7 @@ def codecs() -> Finding:
 
 
 async def _check_nodes(
-    admin: Admin, cluster: DescribeClusterResponse, bootstrap: str
+    admin: Admin, cluster: DescribeClusterResponse, bootstrap: Servers
 ) -> tuple[list[Finding], list[int]]:
     """Check each node at its advertised address. Also returns the ids of those that have answered."""
     findings = []

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.client.network.addresses import parse_addresses
-from walrusmq.client.network.login import OAUTHBEARER, Login, SecuredServers
+from walrusmq.client.network.login import OAUTHBEARER, Login
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.scram import SCRAM_MECHANISMS
 from walrusmq.runtime.address import is_loopback
-
-
-def login_in(bootstrap: str) -> Login | None:
-    """The login that the command was given."""
-    return bootstrap.login if isinstance(bootstrap, SecuredServers) else None
 
 
 def described_login(login: Login) -> str:
@@ -19,25 +15,25 @@ def described_login(login: Login) -> str:
     return f"logged in with {login.mechanism}" + (f" as {login.username}" if login.username else "")
 
 
-def is_exposed(bootstrap: str) -> bool:
+def is_exposed(bootstrap: Servers) -> bool:
     """Whether the login crosses a network without TLS."""
-    is_plain = isinstance(bootstrap, SecuredServers) and bootstrap.ssl_context is None
+    is_plain = bootstrap.login is not None and bootstrap.ssl_context is None
     return is_plain and not all(is_loopback(address.host) for address in parse_addresses(bootstrap))
 
 
-async def advice_for(error: ConnectError, bootstrap: str) -> str:
+async def advice_for(error: ConnectError, bootstrap: Servers) -> str:
     """Advice for a failed authentication. This tries the other SCRAM mechanisms, which don't reveal the password."""
     from walrusmq.client.admin.admin import Admin
 
-    login = login_in(bootstrap)
-    if not isinstance(bootstrap, SecuredServers) or login is None:
+    login = bootstrap.login
+    if login is None:
         return "a new cluster's first user comes from the settings first.user and first.password.file"
     if login.advice not in error.message:
         return "a port's protocol is in the broker's setting listeners, and its mechanisms in sasl.enabled.mechanisms"
     if login.mechanism == OAUTHBEARER:
         return "get a new token, and compare its claims with the broker's settings sasl.oauthbearer.*"
     for mechanism in SCRAM_MECHANISMS.keys() - {login.mechanism}:
-        other = SecuredServers(bootstrap, bootstrap.ssl_context, Login(mechanism, login.username, login.password))
+        other = Servers(bootstrap.addresses, bootstrap.ssl_context, Login(mechanism, login.username, login.password))
         try:
             async with Admin(other):
                 return f"the password is right for {mechanism}: add --mechanism {mechanism}"

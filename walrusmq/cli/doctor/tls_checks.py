@@ -7,7 +7,7 @@ import ssl
 import time
 from typing import NamedTuple
 
-from walrusmq.client.network.login import SecuredServers
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.dialing import dial
 from walrusmq.runtime.resolver import resolve
 from walrusmq.runtime.tls.certificate import Certificate, host_names, read_certificate
@@ -30,13 +30,13 @@ class HandshakeResult(NamedTuple):
         return day_of(self.certificate.not_after_s)
 
 
-async def served_by(host: str, port: int, bootstrap: str) -> HandshakeResult | None:
+async def served_by(host: str, port: int, bootstrap: Servers) -> HandshakeResult | None:
     """A node's certificate. None if the command doesn't use TLS, or can't connect."""
     context = _context_of(bootstrap)
     return None if context is None else await _probe(host, port, context)
 
 
-async def tls_advice(address: str, bootstrap: str) -> str:
+async def tls_advice(address: str, bootstrap: Servers) -> str:
     """Diagnose a port that the command couldn't connect to. Only a TLS handshake is sent to it."""
     host, _, port = address.rpartition(":")
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -67,8 +67,8 @@ async def tls_advice(address: str, bootstrap: str) -> str:
     return f"{seen}. That is fine, so the node refuses this client's certificate, or wants one. Its log says why"
 
 
-def _context_of(bootstrap: str) -> ssl.SSLContext | None:
-    return bootstrap.ssl_context if isinstance(bootstrap, SecuredServers) else None
+def _context_of(bootstrap: Servers) -> ssl.SSLContext | None:
+    return bootstrap.ssl_context
 
 
 async def _probe(host: str, port: int, context: ssl.SSLContext) -> HandshakeResult | None:

@@ -31,6 +31,7 @@ from walrusmq.cli.groups.stuck_partitions import long_stuck, show_long_stuck
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
 
@@ -46,7 +47,7 @@ def groups() -> None:
 @groups.command("list")
 @json_option
 @bootstrap_option
-async def list_groups(as_json: bool, bootstrap: str) -> None:
+async def list_groups(as_json: bool, bootstrap: Servers) -> None:
     """List all groups with their lag. For a share group, the lag is its backlog.
 
     BEHIND is the age of the oldest unread record. Finding it needs permission to read the topic.
@@ -116,7 +117,7 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
 @click.argument("name", metavar="GROUP")
 @json_option
 @bootstrap_option
-async def describe(name: str, as_json: bool, bootstrap: str) -> None:
+async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
     """Show the members of a group, its lag in each partition, and why it has rebalanced.
 
     BEHIND is the age of the first unread record. Finding it needs permission to read the topic.
@@ -206,7 +207,7 @@ groups.add_command(skip)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
+async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Delete groups with their committed offsets."""
     from walrusmq.client.admin.admin import Admin
 
@@ -227,7 +228,7 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
 @click.option("-y", "--yes", is_flag=True, expose_value=False, help="Has no effect: this command doesn't ask.")
 @json_option
 @destructive_bootstrap_option
-async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
+async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, bootstrap: Servers) -> None:
     """Delete a group's offsets of a topic that it no longer reads.
 
     A consumer group may keep running, unless a member subscribes to the topic. A share group must be stopped first.

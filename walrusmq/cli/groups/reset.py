@@ -22,6 +22,7 @@ from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, command, count, json_option, listed, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ async def reset(
     only_back: bool,
     dry_run: bool,
     as_json: bool,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> None:
     """Reset a group's offsets.
 

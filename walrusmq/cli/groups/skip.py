@@ -31,6 +31,7 @@ from walrusmq.cli.parsing.commands import Failed, command, count, json_option, l
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.records.record_spans import first_records, read_span
 from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
 
@@ -91,7 +92,7 @@ async def skip(
     wait_s: int,
     dry_run: bool,
     as_json: bool,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> int:
     """Get a group past a bad record, and keep that as a dead letter.
 
@@ -139,7 +140,7 @@ async def _check_group(admin: Admin, name: str) -> None:
 class Skip:
     """One run of the command."""
 
-    bootstrap: str
+    bootstrap: Servers
     admin: Admin
     consumer: Consumer
     decoder: DecodingLine

@@ -14,6 +14,7 @@ from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number
 from walrusmq.cli.output.explanations import explained
 from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.network.backoff import RequestBackoff
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.saved_text import UnreadableText
 
@@ -74,11 +75,11 @@ class Properties:
 
 @click.command()
 @bootstrap_option
-def _connection_flags(bootstrap: str) -> None:
+def _connection_flags(bootstrap: Servers) -> None:
     """Only its flags are used, so that the tools find and secure a cluster as all commands do."""
 
 
-def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> str:
+def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> Servers:
     """The brokers' addresses, with the login and TLS. ``own_flags`` are more flags of `bootstrap_option`."""
     from walrusmq.cli.connecting.client_properties import connection_properties
 
@@ -106,7 +107,7 @@ def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> str:
         except UnreadableText as error:
             raise Refused(f"can't read {path or 'the properties'}: {error}") from None
 
-    found: str = _connection_flags.make_context("", words, parent=context).params["bootstrap"]
+    found: Servers = _connection_flags.make_context("", words, parent=context).params["bootstrap"]
     return found
 
 

@@ -17,7 +17,6 @@ from walrusmq.cli.kafka_tools.java import (
     ToolError,
     compile_regex,
     explain,
-    parse_duration_ms,
     print_line,
 )
 from walrusmq.cli.kafka_tools.record_formats import RecordFormatter
@@ -26,6 +25,7 @@ from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.iso_durations import parse_iso_duration_ms
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record
@@ -290,7 +290,7 @@ def _read_reset(flags: Flags, properties: Properties) -> str | int:
         return text
 
     kind, _, duration = text.partition(":")
-    if kind != "by_duration" or (duration_ms := parse_duration_ms(duration)) is None:
+    if kind != "by_duration" or (duration_ms := parse_iso_duration_ms(duration)) is None:
         raise Refused(f"auto.offset.reset={text} isn't supported: use earliest, latest, or by_duration:PT1H")
     return max(int(time.time() * 1000) - duration_ms, 0)
 

@@ -16,6 +16,7 @@ from walrusmq.cli.kafka_tools.record_formats import LineParser
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.produce.record_input import Input
 from walrusmq.client.errors import ClientError
+from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
@@ -183,7 +184,7 @@ def _read_settings(flags: Flags, properties: Properties) -> dict[str, Any]:
     }
 
 
-async def _start(servers: str, settings: dict[str, Any]) -> Producer:
+async def _start(servers: Servers, settings: dict[str, Any]) -> Producer:
     from walrusmq.client import Producer
 
     try:

@@ -45,7 +45,6 @@ EXCEPTIONS = {
         "This server does not host this topic-partition.",
     ),
 }
-_DURATION = re.compile(r"(?ai)P(?=.)(?:(\d{1,9})D)?(?:T(?=.)(?:(\d{1,9})H)?(?:(\d{1,9})M)?(?:(\d{1,12}(?:\.\d+)?)S)?)?")
 
 
 class ToolError(Exception):
@@ -130,14 +129,6 @@ def format_double(number: float) -> str:
 def format_uuid(uuid: bytes) -> str:
     """Write a topic's id as Kafka does."""
     return base64.urlsafe_b64encode(uuid).decode().rstrip("=")
-
-
-def parse_duration_ms(text: str) -> int | None:
-    """Read a duration such as ``P1DT2H30M``. Returns None if the text isn't one."""
-    if (match := _DURATION.fullmatch(text)) is None:
-        return None
-    days, hours, minutes, seconds = (float(part or 0) for part in match.groups())
-    return round((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000)
 
 
 def compile_regex(text: str) -> re.Pattern[str]:

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.kafka_tools.clients import ask
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, warn
-from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, parse_duration_ms, print_line
+from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, print_line
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.committed import by_topic
 from walrusmq.client.offsets.lookups import Moment
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.iso_durations import parse_iso_duration_ms
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, read_text
 
 if TYPE_CHECKING:
@@ -203,7 +204,7 @@ async def _clamp(admin: Admin, wanted: Offsets) -> Offsets:
 
 def _parse_time_ms(flag: str, text: str) -> int:
     if flag == "--by-duration":
-        if (duration_ms := parse_duration_ms(text)) is None:
+        if (duration_ms := parse_iso_duration_ms(text)) is None:
             raise ToolError("Text cannot be parsed to a Duration")
         return int(time.time() * 1000) - duration_ms
 

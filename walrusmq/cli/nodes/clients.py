@@ -17,9 +17,11 @@ from walrusmq.cli.parsing.commands import Failed, command, json_option, report, 
 from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.cli.topics.command import existing
 from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings.applications import one_record_producers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.clients import ClientConnection, ClientQuery
+from walrusmq.runtime.plurals import first_few
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -62,7 +64,7 @@ Connections = list[tuple["ClientDescription", ClientConnection]]
 )
 @json_option
 @bootstrap_option
-async def clients(topic: str | None, group: str | None, of_user: str | None, as_json: bool, bootstrap: str) -> int:
+async def clients(topic: str | None, group: str | None, of_user: str | None, as_json: bool, bootstrap: Servers) -> int:
     """List the connections of all nodes, and what each writes and reads.
 
     A client has a connection to each node that it uses. ACKS and IDEMPOTENT are those of its first write to a topic.
@@ -104,8 +106,11 @@ async def clients(topic: str | None, group: str | None, of_user: str | None, as_
 
     for concern in one_record_producers(troubles, topic):
         tell(f"Besides, {concern.what}.", err=True)
-    if forgetful := sum(client.has_more for client, _ in found):
-        tell(f"{forgetful:,} of these have used more topics or groups than a node keeps for a connection.", err=True)
+    if truncated_count := sum(client.has_more for client, _ in found):
+        tell(
+            f"{truncated_count:,} of these have used more topics or groups than a node keeps for a connection.",
+            err=True,
+        )
     return FAILED if None in by_node else 0
 
 
@@ -151,7 +156,7 @@ async def _groups_by_member(admin: Admin, topic: str) -> dict[tuple[str, str], s
 
 
 def _rates(reported: ClientConnection) -> dict[str, float | None]:
-    """They are None from a node that is too old to measure them."""
+    """A connection's rates. Each is None if its node is too old to measure it."""
     rates = {
         "requests_per_s": reported.requests_per_s,
         "received_bytes_per_s": reported.received_bytes_per_s,
@@ -203,5 +208,4 @@ def _row(client: ClientDescription, topic: str | None) -> tuple[str, ...]:
 
 
 def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
-    return ", ".join(sorted(names)[:MAX_NAMES]) + more or "-"
+    return first_few(sorted(names), MAX_NAMES) or "-"

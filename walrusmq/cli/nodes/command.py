@@ -14,6 +14,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings.cluster import UP, replicas_warning
 from walrusmq.findings.placement import removal_warning
 from walrusmq.protocol.error_codes import ErrorCode
@@ -65,7 +66,7 @@ def node() -> None:
 @click.option("--all", "shows_defaults", is_flag=True, help="Also show the defaults.")
 @json_option
 @bootstrap_option
-async def get(names: tuple[str, ...], shows_defaults: bool, as_json: bool, bootstrap: str) -> None:
+async def get(names: tuple[str, ...], shows_defaults: bool, as_json: bool, bootstrap: Servers) -> None:
     """Show a running cluster's settings, and where its nodes differ.
 
     Secrets are hidden.
@@ -83,7 +84,7 @@ async def get(names: tuple[str, ...], shows_defaults: bool, as_json: bool, boots
 @click.option("--reset", is_flag=True, help="Go back to the value that each node was started with.")
 @json_option
 @destructive_bootstrap_option
-async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: str) -> None:
+async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: Servers) -> None:
     """Change a setting of all nodes while they run.
 
     The change survives restarts. Some settings can only be given when a node starts, and are refused here.
@@ -122,7 +123,7 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
 )
 @json_option
 @destructive_bootstrap_option
-async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, bootstrap: str) -> None:
+async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, bootstrap: Servers) -> None:
     """Move a node's partitions to other nodes.
 
     The node gets no new partitions until it restarts, so that it can stop for maintenance. Records that it holds stay
@@ -145,7 +146,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 )
 @json_option
 @destructive_bootstrap_option
-async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, bootstrap: str) -> None:
+async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Remove a node from its cluster for good.
 
     Its id isn't used again. A live node first copies its data to the others, and stops by itself. Interrupt this

@@ -12,6 +12,7 @@ from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.output.tables import show_table, size_text
 from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
 from walrusmq.client.errors import ConnectError
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings.cluster import outage, shortage
 from walrusmq.findings.placement import shares, still_to_move, to_move
 from walrusmq.protocol.messages.describe_cluster import (
@@ -49,7 +50,7 @@ HEADINGS = (
 @command("nodes")
 @bootstrap_option
 @json_option
-async def nodes(bootstrap: str, as_json: bool) -> None:
+async def nodes(bootstrap: Servers, as_json: bool) -> None:
     """Show the nodes of a cluster, and what they hold.
 
     \b

@@ -6,6 +6,7 @@ import re
 from datetime import UTC, datetime, time, timedelta
 
 from walrusmq.findings.wording import duration_text as duration_text
+from walrusmq.runtime.iso_durations import parse_iso_duration_ms
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""
@@ -23,8 +24,6 @@ Since 2001, timestamps have 10 digits in seconds, and 13 in ms. A number with ei
 """
 
 _CLOCK = re.compile(r"(?:(today|yesterday) ?)?(?:([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?))?", re.IGNORECASE)
-_ISO_DURATION = re.compile(r"P([0-9]+D)?(?:T((?:[0-9.]+[HMS])+))?", re.IGNORECASE)
-"""As Kafka's ``--by-duration`` takes it. An M before the T would mean months."""
 _DAY_AND_MONTH = re.compile(r"[0-9]{1,2}[./-][0-9]{1,2}[./-][0-9]{2}")
 
 
@@ -59,9 +58,8 @@ def _moment(text: str, now: datetime) -> datetime:
         return EPOCH + timedelta(milliseconds=int(text) * MS_PER_UNIT_BY_DIGITS[len(text)])
     if _DAY_AND_MONTH.match(text):
         raise WrongValue("countries differ in the order of day and month: begin with the year")
-    if duration := _ISO_DURATION.fullmatch(text):
-        age = "".join(duration.groups(default="")).lower()
-        return now - timedelta(milliseconds=parse_duration(age))
+    if (age_ms := parse_iso_duration_ms(text)) is not None:
+        return now - timedelta(milliseconds=age_ms)
     if text[-1].isalpha() and ":" not in text:
         age = text.removeprefix("-").removesuffix(" ago")
         return now - timedelta(milliseconds=parse_duration(age))

@@ -13,6 +13,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import Command, Failed, tell
 from walrusmq.cli.topics.command import delete_scratch
+from walrusmq.client.network.servers import Servers
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -26,7 +27,7 @@ RETRY_S = 1.0
 @click.argument("wanted", type=click.IntRange(1))
 @click.option("--pods", envvar="POD_COUNT", default=0, help="How many pods there are now.")
 @bootstrap_option
-async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: str) -> None:
+async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: Servers) -> None:
     """Remove the nodes of all but the first WANTED pods, once they have moved their records away."""
     if pods <= wanted:  # don't connect, since this upgrade may be the cure for a cluster that is down
         return
@@ -70,7 +71,7 @@ def _ordinal(stateful_set: str, host: str) -> int:
 @click.argument("topics", type=json.loads)
 @click.option("--pods", envvar="POD_COUNT", default=1, help="How many nodes to wait for.")
 @bootstrap_option
-async def provision(topics: list[dict[str, Any]], pods: int, bootstrap: str) -> None:
+async def provision(topics: list[dict[str, Any]], pods: int, bootstrap: Servers) -> None:
     """Create or update TOPICS, the chart's provisioning.topics as JSON."""
     from walrusmq.client.admin.admin import Admin
 
@@ -105,7 +106,7 @@ async def _provision(topic: dict[str, Any], admin: Admin) -> None:
     tell(f"topic {name} is up to date")
 
 
-async def _wait_for_nodes(bootstrap: str, count: int) -> None:
+async def _wait_for_nodes(bootstrap: Servers, count: int) -> None:
     from walrusmq.cli.nodes.listing import walrusmq_nodes
     from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import ConnectError
@@ -124,7 +125,7 @@ async def _wait_for_nodes(bootstrap: str, count: int) -> None:
 
 @click.command("test", cls=Command)
 @bootstrap_option
-async def round_trip(bootstrap: str) -> None:
+async def round_trip(bootstrap: Servers) -> None:
     """Send a record to a temporary topic, and read it back."""
     from walrusmq.client.admin.admin import Admin
     from walrusmq.client.consumer.consumer import Consumer

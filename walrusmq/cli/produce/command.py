@@ -24,6 +24,7 @@ from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, f
 from walrusmq.cli.produce.record_input import PAUSE_S, RECORDS_PER_STEP, Input
 from walrusmq.cli.produce.topic_fit import TopicFit
 from walrusmq.cli.records.record_schemas import json_encoder
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 
 if TYPE_CHECKING:
@@ -125,7 +126,7 @@ async def produce(
     compression: str,
     schema: str | None,
     message: str | None,
-    bootstrap: str,
+    bootstrap: Servers,
     **for_csv: Any,
 ) -> None:
     """Send records to a topic.

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.cli.connecting.registries import needed_registry, own_registry, schema_errors
 from walrusmq.cli.consume.record_lines import Line, escape_json, json_line
 from walrusmq.cli.parsing.commands import Failed, tell
+from walrusmq.client.network.servers import Servers
 from walrusmq.schemas.framing import unframe
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ class DecodingLine:
     record that seems to have a schema id, and failures don't end the command.
     """
 
-    def __init__(self, line: Line, bootstrap: str, registry: SchemaRegistry | None) -> None:
+    def __init__(self, line: Line, bootstrap: Servers, registry: SchemaRegistry | None) -> None:
         self._format_line = line
         self._bootstrap = bootstrap
         self._registry = registry
@@ -154,7 +155,7 @@ class JsonEncoder:
             raise Failed(str(error)) from None
 
 
-async def json_encoder(bootstrap: str, subject: str, message: str | None) -> JsonEncoder:
+async def json_encoder(bootstrap: Servers, subject: str, message: str | None) -> JsonEncoder:
     """Load a subject's latest schema."""
     from walrusmq.client.registry.serializers import SchemaSerializer
 

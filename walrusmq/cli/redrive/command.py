@@ -21,6 +21,7 @@ from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, Topi
 from walrusmq.client.errors import check
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets.committed import send_commit
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, REDRIVE_CURSOR, OffsetCommitRequest
@@ -60,7 +61,7 @@ async def redrive(
     to: str | None,
     overwrite: bool,
     as_json: bool,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> int:
     """Send dead letters back to the topics that they came from.
 

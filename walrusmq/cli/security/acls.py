@@ -13,6 +13,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, tell
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.acls import (
     USER_PREFIX,
     WILDCARD,
@@ -97,7 +98,7 @@ async def list_acls(
     transactional_id: str | None,
     cluster: bool,
     as_json: bool,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> None:
     """List all rules, or those that apply to a user or a resource."""
     resources = named_resources(topic, group, transactional_id, cluster)
@@ -124,7 +125,7 @@ async def list_acls(
 @rule_options
 @json_option
 @bootstrap_option
-async def add(as_json: bool, bootstrap: str, **given: Any) -> None:
+async def add(as_json: bool, bootstrap: Servers, **given: Any) -> None:
     """Allow or deny operations."""
     rules = _rules(**given)
     for rule in rules:
@@ -146,7 +147,7 @@ async def add(as_json: bool, bootstrap: str, **given: Any) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def remove(yes: bool, as_json: bool, bootstrap: str, **given: Any) -> None:
+async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> None:
     """Remove the rules that `add` makes with these options. If you name no operations, all rules of the user or
     resource are removed.
     """
@@ -271,7 +272,7 @@ def _pattern_type(kind: ResourceType, prefixed: bool) -> PatternType:
 
 
 @asynccontextmanager
-async def _admin(bootstrap: str) -> AsyncIterator[Admin]:
+async def _admin(bootstrap: Servers) -> AsyncIterator[Admin]:
     from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import BrokerError
     from walrusmq.protocol.error_codes import ErrorCode

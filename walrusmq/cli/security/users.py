@@ -14,6 +14,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
 from walrusmq.runtime.shell_commands import command
@@ -44,7 +45,7 @@ def _password_options(function: Callable[..., Any]) -> Callable[..., Any]:
 @click.option("-q", "--quiet", is_flag=True, help="Print only the names.")
 @json_option
 @bootstrap_option
-async def list_users(quiet: bool, as_json: bool, bootstrap: str) -> None:
+async def list_users(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
     """List all users."""
     from walrusmq.client.admin.admin import Admin
 
@@ -75,7 +76,7 @@ async def list_users(quiet: bool, as_json: bool, bootstrap: str) -> None:
 @click.option("--if-missing", is_flag=True, help="Do nothing if the user exists.")
 @json_option
 @bootstrap_option
-async def add(name: str, if_missing: bool, as_json: bool, bootstrap: str, **password: Any) -> None:
+async def add(name: str, if_missing: bool, as_json: bool, bootstrap: Servers, **password: Any) -> None:
     """Add a user, who can then log in with PLAIN and SCRAM. The password is hashed here, and isn't sent."""
     if name != name.strip() or not name.isprintable():
         raise click.UsageError(f"{name!r} has a control character, or begins or ends with a space")
@@ -94,7 +95,7 @@ async def add(name: str, if_missing: bool, as_json: bool, bootstrap: str, **pass
 @_password_options
 @json_option
 @destructive_bootstrap_option
-async def change_password(name: str, as_json: bool, bootstrap: str, **password: Any) -> None:
+async def change_password(name: str, as_json: bool, bootstrap: Servers, **password: Any) -> None:
     """Change a user's password. This closes the user's other connections."""
     if not await _exists(name, bootstrap):
         raise Failed(f"there is no user {name}: `walrusmq users list` shows them")
@@ -106,7 +107,7 @@ async def change_password(name: str, as_json: bool, bootstrap: str, **password: 
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def delete(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
+async def delete(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Delete a user, and close its connections. Its ACLs and quotas stay."""
     from walrusmq.client.admin.admin import Admin
 
@@ -119,7 +120,7 @@ async def delete(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
     show_result(as_json, {"user": name, "deleted": True}, f"deleted {name}")
 
 
-async def _exists(name: str, bootstrap: str) -> bool:
+async def _exists(name: str, bootstrap: Servers) -> bool:
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
@@ -127,7 +128,13 @@ async def _exists(name: str, bootstrap: str) -> bool:
 
 
 async def _set_password(
-    name: str, as_json: bool, bootstrap: str, done: str, new_password_file: str | None, generate: bool, iterations: int
+    name: str,
+    as_json: bool,
+    bootstrap: Servers,
+    done: str,
+    new_password_file: str | None,
+    generate: bool,
+    iterations: int,
 ) -> None:
     from walrusmq.cli.connecting.credentials import ask_password, secret_in
     from walrusmq.client.admin.admin import Admin

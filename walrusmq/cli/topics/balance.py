@@ -12,6 +12,7 @@ from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result, tell
 from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_changes
 from walrusmq.cli.topics.state import partitions_of
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings.placement import BALANCING_LEVEL
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 @click.option("--all", "takes_all", is_flag=True, help="All topics that aren't pinned.")
 @json_option
 @bootstrap_option
-async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, bootstrap: str) -> None:
+async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, bootstrap: Servers) -> None:
     """Let the cluster choose the nodes of topics.
 
     Only compacted topics need this, and only if you have assigned them by hand or created them before 0.7.0. From now

@@ -33,6 +33,7 @@ from walrusmq.cli.topics.setting_effects import (
 )
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
@@ -81,7 +82,7 @@ def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
 @click.option("-q", "--quiet", is_flag=True, help="Print only the names.")
 @json_option
 @bootstrap_option
-async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
+async def list_topics(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
     """List all topics.
 
     A terminal also gets their records (counted by offsets), their size on all disks, and their replicas.
@@ -127,7 +128,7 @@ async def create(
     config: dict[str, str],
     if_missing: bool,
     as_json: bool,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> None:
     """Create a topic."""
     from walrusmq.client.admin.admin import CLUSTER_DEFAULT, Admin
@@ -166,7 +167,7 @@ async def create(
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
 @json_option
 @bootstrap_option
-async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
+async def describe(names: tuple[str, ...], as_json: bool, bootstrap: Servers) -> None:
     """Show each partition's leader, copies and offsets.
 
     The retention in effect and the topic's own settings follow.
@@ -316,7 +317,7 @@ async def alter(
     config: dict[str, str],
     reset: tuple[str, ...],
     as_json: bool,
-    bootstrap: str,
+    bootstrap: Servers,
 ) -> None:
     """Change the settings or the copies of topics, or add partitions.
 
@@ -375,7 +376,7 @@ async def _alter(
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
+async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Delete topics with all their records."""
     from walrusmq.client.admin.admin import Admin
 
@@ -411,7 +412,7 @@ def _past_moment(_: click.Context, __: click.Parameter, text: str | None) -> dat
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_json: bool, bootstrap: str) -> None:
+async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Delete records, and keep the topics, their settings and groups.
 
     With --older-than, each partition keeps everything from its first newer record on.

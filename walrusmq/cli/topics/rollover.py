@@ -14,6 +14,7 @@ from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result, tell
 from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client.errors import the_one
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -42,7 +43,7 @@ PARTITIONS_AT_ONCE = 100
 @click.option("--to", type=int, metavar="ID", help="The node that should lead the next segments.")
 @json_option
 @bootstrap_option
-async def rollover(topic: str, partition: int | None, to: int | None, as_json: bool, bootstrap: str) -> int:
+async def rollover(topic: str, partition: int | None, to: int | None, as_json: bool, bootstrap: Servers) -> int:
     """Start a topic's next segments on other nodes.
 
     This seals the open segment of each partition. The next node leads the new segment, unless the topic is compacted,

@@ -14,6 +14,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.parsing.commands import Failed, command, count
 from walrusmq.client.errors import check
+from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets.topic_pages import SEALED_PER_PAGE, pages
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
@@ -36,7 +37,7 @@ MAX_INDEX = 2**31 - 1
 @click.option("--all", "all_partitions", is_flag=True, help="Show all partitions, keyed by number.")
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
-async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str) -> None:
+async def state(topic: str, partition: int, all_partitions: bool, bootstrap: Servers) -> None:
     """Show the segments of a partition, with leaders and replicas.
 
     This prints JSON: each segment's leader and replicas ("holders"), the entries of each sealed segment, and the open

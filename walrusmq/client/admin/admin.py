@@ -32,7 +32,7 @@ from walrusmq.client.admin.descriptions import (
 from walrusmq.client.admin.replication_factor import PASSING, ask_for_replicas, factor_of, factor_requests
 from walrusmq.client.configs import GROUP, TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
-from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
+from walrusmq.client.errors import AsyncioOnly, BrokerError, check, the_one
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic, is_legal_topic_name
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.login import TokenProvider
@@ -54,6 +54,7 @@ from walrusmq.protocol.messages.list_groups import ListGroupsRequest
 from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from walrusmq.runtime.plurals import counted
 
 CLUSTER_DEFAULT = -1
 """Requests the default number of partitions or replicas."""

@@ -28,6 +28,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import TURN_S, client_clock
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.plurals import some_of
 
 WAITING_PER_WORKER = 16
 """How far a partition reads past its busy lanes. With as many keys as workers, 94% of the workers then find a job."""
@@ -364,4 +365,4 @@ class Dispatcher:
     def _name_running(self) -> str:
         jobs = [job for window in self._windows.values() for job in window.running]
         oldest = min(jobs, key=lambda job: job.attempt_at)
-        return f"{oldest} (and {len(jobs) - 1} more)" if len(jobs) > 1 else str(oldest)
+        return some_of([str(oldest)], len(jobs))

@@ -16,7 +16,7 @@ from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES, MAX_
 from walrusmq.client.consumer.outages import Outages
 from walrusmq.client.consumer.positions import NO_OFFSET, PARTITION_BYTES, Position
 from walrusmq.client.consumer.preferred_replicas import PreferredReplicas
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.network.client_clock import client_clock
@@ -26,6 +26,7 @@ from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, find_some_offsets
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchResponse, PartitionData
+from walrusmq.runtime.plurals import counted
 
 LEADERS = -1
 OFFSETS = -2

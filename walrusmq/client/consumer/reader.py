@@ -21,7 +21,7 @@ from walrusmq.client.consumer.progress import HandedRecords
 from walrusmq.client.consumer.stalls import StallWatch
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.topic_watch import TopicWatch
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.handlers import (
     FIRST_WARNING_S,
 )
@@ -35,6 +35,7 @@ from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.plurals import counted
 
 GAP_SHARE = 0.5
 """In this part of the time for a stop or a revocation, ``process`` may still fill gaps: see ``dispatcher``."""

@@ -27,11 +27,13 @@ from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import MAX_THROTTLE_S, Connection
 from walrusmq.client.network.failed_paths import FailedPaths
-from walrusmq.client.network.login import Login, SecuredServers, TokenProvider
+from walrusmq.client.network.login import Login, TokenProvider
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from walrusmq.runtime.address import HostPort, address_text, is_ip_address, is_loopback
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.dialing import first_to_connect
 
 CONNECT_TIMEOUT_S = 4.0
@@ -127,7 +129,7 @@ class Cluster:
         self._client_id = client_id
 
         self.login = Login.of(sasl_mechanism, sasl_plain_username, sasl_plain_password, sasl_oauth_token_provider)
-        if isinstance(bootstrap_servers, SecuredServers):
+        if isinstance(bootstrap_servers, Servers):
             ssl_context = bootstrap_servers.ssl_context
             self.login = bootstrap_servers.login
         self._ssl_context = ssl_context
@@ -148,7 +150,7 @@ class Cluster:
         self._last_asked = ""
         """The address that `any_connection` chose last."""
 
-        self._coordinators: dict[tuple[int, str], int] = {}
+        self._coordinators: BoundedDict[tuple[int, str], int] = BoundedDict(MAX_COORDINATORS)
         self._next_refresh: dict[bool, tuple[set[str], asyncio.Task[dict[str, int]]]] = {}
         """The pending metadata refreshes and their topics. The key says whether the refresh may auto-create topics."""
 
@@ -586,8 +588,6 @@ class Cluster:
             if not found.error_code:
                 self.metadata.nodes[found.node_id] = Node(found.node_id, found.host, found.port)
                 self._coordinators[kind, key] = found.node_id
-                if len(self._coordinators) > MAX_COORDINATORS:
-                    del self._coordinators[next(iter(self._coordinators))]
                 return int(found.node_id)
 
             problem = BrokerError(found.error_code, what, found.error_message)

@@ -7,7 +7,6 @@ import hmac
 import inspect
 import re
 import secrets
-import ssl
 from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
@@ -130,16 +129,3 @@ async def _result_of(source: Any) -> Any:
         return source
     result = source() if inspect.iscoroutinefunction(source) else await asyncio.to_thread(source)
     return await result if inspect.isawaitable(result) else result
-
-
-class SecuredServers(str):
-    """A ``bootstrap_servers`` string that also carries a TLS context and credentials, which clients then use."""
-
-    ssl_context: ssl.SSLContext | None
-    login: Login | None
-
-    def __new__(cls, servers: str, ssl_context: ssl.SSLContext | None, login: Login | None) -> SecuredServers:
-        secured = super().__new__(cls, servers)
-        secured.ssl_context = ssl_context
-        secured.login = login
-        return secured

@@ -15,10 +15,11 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, Fields, one_by_one, size_of
-from walrusmq.client.errors import ClientError, TransactionAborted, counted
+from walrusmq.client.errors import ClientError, TransactionAborted
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Batch, Delivery, Losses, PartitionQueue, ProducerIdentity
 from walrusmq.client.producer.partitioner import partition_for
+from walrusmq.runtime.plurals import counted
 
 MAX_SEQUENCE = 2**31 - 1
 """Sequence numbers wrap to 0 after this."""

@@ -12,7 +12,7 @@ from collections import Counter
 from itertools import islice
 
 from walrusmq.client.encoding import MAX_UNPACKED_BYTES
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, counted
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout
 from walrusmq.client.network.background_jobs import guarded
 from walrusmq.client.network.backoff import FIRST_BACKOFF_S, LAST_BACKOFF_S
 from walrusmq.client.network.client_clock import client_clock
@@ -34,6 +34,7 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceData,
 )
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.runtime.plurals import counted
 
 MAX_PASS_BYTES = 512 << 10
 MAX_PASS_BATCHES = 100

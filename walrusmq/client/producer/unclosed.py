@@ -10,8 +10,9 @@ from collections.abc import AsyncGenerator
 from contextlib import suppress
 from weakref import WeakSet
 
-from walrusmq.client.errors import Closed, counted
+from walrusmq.client.errors import Closed
 from walrusmq.client.producer.accumulator import Accumulator
+from walrusmq.runtime.plurals import counted
 
 log = logging.getLogger("walrusmq.client")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
 from collections.abc import Callable, Hashable, Mapping
 from os import PathLike
 from typing import Any, NamedTuple
@@ -16,6 +15,7 @@ from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.client.registry.schema_files import SchemaFile, schema_from
+from walrusmq.runtime.bounded_dict import BoundedDict
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.schemas.building import Builder
 from walrusmq.schemas.formats import require
@@ -219,7 +219,7 @@ class SchemaDeserializer(LoadingDeserializer):
         self._into = into
         self._count_map_entries = count_map_entries
         self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None
-        self._loaded: OrderedDict[Hashable, Any] = OrderedDict()
+        self._loaded: BoundedDict[Hashable, Any] = BoundedDict(MAX_LOADED_SCHEMAS)
         """A Schema or an `Unknown` for each id or GUID, with the most recently used last."""
         self._lock = threading.Lock()
 
@@ -231,7 +231,7 @@ class SchemaDeserializer(LoadingDeserializer):
             found = self._loaded.get(framed.schema)
             if found is None or (isinstance(found, Unknown) and found.until_s < perf_counter()):
                 return framed.schema
-            self._loaded.move_to_end(framed.schema)
+            self._loaded.use(framed.schema)
             return None
 
     async def load(self, missing: Any) -> None:
@@ -244,9 +244,6 @@ class SchemaDeserializer(LoadingDeserializer):
             found = Unknown(f"schema {missing}: {error}", perf_counter() + UNKNOWN_FOR_S)
         with self._lock:
             self._loaded[missing] = found
-            self._loaded.move_to_end(missing)
-            if len(self._loaded) > MAX_LOADED_SCHEMAS:
-                self._loaded.popitem(last=False)
 
     def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False, as_json: bool = False) -> Any:
         """Decode a key or value whose schema is loaded, without I/O. Raises DoesNotFit."""

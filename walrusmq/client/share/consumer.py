@@ -1,7 +1,4 @@
-"""The share consumer: reads topics as a work queue, and acknowledges each record separately (KIP-932).
-
-An *answer* is a record's final acknowledgement: accept, release, reject or put back.
-"""
+"""The share consumer: reads topics as a work queue, and acknowledges each record separately (KIP-932)."""
 
 from __future__ import annotations
 
@@ -43,7 +40,7 @@ from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
 from walrusmq.client.share.member import ShareMember
 from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Rules, Worker
-from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, held
+from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, with_lock
 from walrusmq.client.share.session import Acknowledgement
 from walrusmq.client.tracing import Tracer, for_client
 from walrusmq.runtime.clock import perf_counter
@@ -282,17 +279,17 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
                 await self._load_schemas(fetcher, taken)
 
             deadline = perf_counter() + MAX_BATCH_S
-            for index, (record, hold) in enumerate(taken):
+            for index, (record, lock) in enumerate(taken):
                 if records and perf_counter() > deadline:
                     fetcher.keep_for_next_read(taken[index:])
                     break
 
-                hold.is_with_caller = True
-                hold.is_kept = False
+                lock.is_with_caller = True
+                lock.is_kept = False
                 try:
-                    records.append(held(self._deserializers.of_one(record), hold))
+                    records.append(with_lock(self._deserializers.of_one(record), lock))
                 except Unreadable as error:
-                    fetcher.acknowledge(hold, AcknowledgeType.RELEASE)
+                    fetcher.acknowledge(lock, AcknowledgeType.RELEASE)
                     fetcher.raise_later(error)
 
         if self._tracer is not None:
@@ -305,8 +302,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             for record, _ in taken:
                 await self._deserializers.load(record, self._require_fetching)
         except BaseException:
-            for _, hold in taken:
-                fetcher.answer(hold, AcknowledgeType.PUT_BACK)
+            for _, lock in taken:
+                fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
             raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
@@ -329,15 +326,15 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         """Restart the timer of the record's lock, for work that would outlast the lock."""
         self._acknowledge(record, AcknowledgeType.RENEW)
 
-    def _acknowledge(self, record: ShareRecord[K, V], answer: AcknowledgeType) -> None:
+    def _acknowledge(self, record: ShareRecord[K, V], ack_type: AcknowledgeType) -> None:
         self._cluster.check_caller()
         fetcher = self._open()
-        hold: AcquisitionLock | None = getattr(record, "_hold", None)
-        if hold is None or hold.session.member_id != self._member.member_id:
-            raise ValueError(f"{answer.name.lower()}() takes one record, just as this consumer has returned it")
-        if hold.answer is not None:
-            raise ValueError(f"the record of {hold} already has its answer: {hold.answer.name.lower()}")
-        fetcher.acknowledge(hold, answer)
+        lock: AcquisitionLock | None = getattr(record, "_lock", None)
+        if lock is None or lock.session.member_id != self._member.member_id:
+            raise ValueError(f"{ack_type.name.lower()}() takes one record, just as this consumer has returned it")
+        if lock.ack_type is not None:
+            raise ValueError(f"the record of {lock} already has its answer: {lock.ack_type.name.lower()}")
+        fetcher.acknowledge(lock, ack_type)
 
     async def commit(self) -> None:
         """Wait until the brokers have stored all answers and renewals so far. It doesn't answer any record itself.
@@ -352,18 +349,18 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     def _record_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
         failures = [
             FailedAcknowledgement(
-                *hold.where,
-                hold.offset,
-                "release" if answer is AcknowledgeType.PUT_BACK else answer.name.lower(),
+                *lock.where,
+                lock.offset,
+                "release" if ack_type is AcknowledgeType.PUT_BACK else ack_type.name.lower(),
                 error,
             )
-            for hold, answer in acknowledgements
+            for lock, ack_type in acknowledgements
         ]
         log.warning("share group %s: %s", self._group, NotAcknowledged(failures, len(failures)))
         failures = [
             failure
-            for failure, (hold, answer) in zip(failures, acknowledgements, strict=True)
-            if _is_callers(hold, answer)
+            for failure, (lock, ack_type) in zip(failures, acknowledgements, strict=True)
+            if _is_callers(lock, ack_type)
         ]
         self._failure_count += len(failures)
         self._failures += failures[: MAX_FAILURES - len(self._failures)]
@@ -417,11 +414,11 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         fetcher = self._require_fetching()
         self._cluster.check_caller()
 
-        async def handle_one(record: Record, hold: AcquisitionLock) -> None:
+        async def handle_one(record: Record, lock: AcquisitionLock) -> None:
             if self._deserializers.is_loading:
                 await self._deserializers.load(record, self._require_fetching)
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
-                await require_awaitable(handle(held(self._deserializers.of_one(record), hold)))
+                await require_awaitable(handle(with_lock(self._deserializers.of_one(record), lock)))
 
         worker = Worker(fetcher, handle_one, rules)
         with self._calls.track(worker):
@@ -461,9 +458,9 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         return fetcher
 
 
-def _is_callers(hold: AcquisitionLock, answer: AcknowledgeType) -> bool:
+def _is_callers(lock: AcquisitionLock, ack_type: AcknowledgeType) -> bool:
     """Whether the caller has asked for this acknowledgement. `process` renews the locks of its records by itself."""
-    return hold.is_with_caller if answer is AcknowledgeType.RENEW else not hold.is_automatic
+    return lock.is_with_caller if ack_type is AcknowledgeType.RENEW else not lock.is_automatic
 
 
 def _idle_s(idle_timeout_ms: int | None) -> float:

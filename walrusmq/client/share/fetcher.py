@@ -2,7 +2,7 @@
 
 A fetched record is locked, so no other consumer can work on it, and Kafka counts it as delivered even if it is never
 used. So nothing is prefetched. We fetch only while a caller waits, only as many records as that caller wants, and from
-one leader at a time. ``records`` defines *holds* and *answers*.
+one leader at a time.
 """
 
 from __future__ import annotations
@@ -66,11 +66,11 @@ class Fetchable(dict[Assigned, TopicPartition]):
 
 @dataclass(slots=True, eq=False)
 class Link:
-    """The session with one leader. ``lock`` lets only one request be in flight."""
+    """The session with one leader. ``requesting`` lets only one request be in flight."""
 
     node_id: int
     session: ShareSession
-    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    requesting: asyncio.Lock = field(default_factory=asyncio.Lock)
     fetched_at: float = -math.inf
     """When its last fetch began."""
     had_records: bool = False
@@ -212,8 +212,8 @@ class ShareFetcher:
 
     def keep_for_next_read(self, taken: list[tuple[Record, AcquisitionLock]]) -> None:
         """Take back records that the caller had no time to deserialize, and renew their locks while they wait."""
-        for _, hold in taken:
-            hold.is_kept = True
+        for _, lock in taken:
+            lock.is_kept = True
 
         self._arrived.extendleft(reversed(taken))
         self._unclaimed_at = perf_counter() + taken[0][1].lock_s
@@ -221,7 +221,7 @@ class ShareFetcher:
     def _claim(self, max_records: int) -> list[tuple[Record, AcquisitionLock]]:
         taken = [self._arrived.popleft() for _ in range(min(max_records, len(self._arrived)))]
         now = perf_counter()
-        return [(record, hold) for record, hold in taken if hold.lost is None and now < hold.expires_at]
+        return [(record, lock) for record, lock in taken if lock.lost is None and now < lock.expires_at]
 
     def _check(self) -> None:
         if self.failure is not None:
@@ -334,7 +334,7 @@ class ShareFetcher:
         return task
 
     async def _fetch(self, link: Link, partitions: Fetchable, most: int, wait_s: float) -> None:
-        async with link.lock:
+        async with link.requesting:
             if self.failure is not None or self._links.get(link.node_id) is not link:
                 return
 
@@ -383,17 +383,17 @@ class ShareFetcher:
         now = perf_counter()
         self._unclaimed_at = now + UNCLAIMED_S
         link.had_records = True
-        holds = session.acquire(assigned, where, counts, limit, link.fetched_at, now)
+        locks = session.acquire(assigned, where, counts, limit, link.fetched_at, now)
 
         rest = AcknowledgeType.GAP
         try:
-            for record in acquired_in(memoryview(part.records or b""), where, holds):
-                self._arrived.append((record, holds.pop(record.offset)))
+            for record in acquired_in(memoryview(part.records or b""), where, locks):
+                self._arrived.append((record, locks.pop(record.offset)))
         except KafkaError as error:  # another worker may be able to read these records, if it has their codec
             rest = AcknowledgeType.RELEASE
-            self.raise_later(Unreadable(*where, min(holds, default=max(counts)), str(error)))
-        for hold in holds.values():
-            session.acknowledge(hold, rest)
+            self.raise_later(Unreadable(*where, min(locks, default=max(counts)), str(error)))
+        for lock in locks.values():
+            session.acknowledge(lock, rest)
 
         if self._links.get(link.node_id) is not link:  # its connection was lost while we asked for the limit
             session.end(session.connection.lost or Closed("the consumer is closed"))
@@ -419,24 +419,24 @@ class ShareFetcher:
             link.session.connection.close()
             link.session.end(why)
 
-    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
+    def acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
         """Send an answer or a renewal within a moment."""
-        hold.session.acknowledge(hold, answer)
+        lock.session.acknowledge(lock, ack_type)
         for link in self._links.values():
-            if link.session is hold.session:
+            if link.session is lock.session:
                 self._send_soon(link)
 
-    def answer(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
+    def auto_acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
         """Acknowledge a record on the user's behalf, unless it is already answered or the consumer is closed."""
-        if hold.answer is None and not self._is_closed:
-            hold.is_automatic = True
-            self.acknowledge(hold, answer)
+        if lock.ack_type is None and not self._is_closed:
+            lock.is_automatic = True
+            self.acknowledge(lock, ack_type)
 
     def put_back_all(self) -> None:
         """Put back all unanswered records, because the program is exiting for an unrelated reason, such as Ctrl-C."""
         for link in self._links.values():
-            for hold in list(link.session.holds.values()):
-                self.answer(hold, AcknowledgeType.PUT_BACK)
+            for lock in list(link.session.locks.values()):
+                self.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
 
     def _send_soon(self, link: Link) -> None:
         def send() -> None:
@@ -449,7 +449,7 @@ class ShareFetcher:
 
     async def _send(self, link: Link) -> None:
         """Wait for the request in flight, and send what is left. The session reports what fails."""
-        async with link.lock:
+        async with link.requesting:
             while link.session.has_unsent:
                 request, sent = link.session.acknowledge_request()
                 if sent:
@@ -458,7 +458,7 @@ class ShareFetcher:
 
     async def flush(self) -> None:
         """Wait until each acknowledgement so far is confirmed, or reported as failed."""
-        if links := [link for link in self._links.values() if link.session.holds or link.session.has_unsent]:
+        if links := [link for link in self._links.values() if link.session.locks or link.session.has_unsent]:
             await asyncio.wait([self._spawn(self._send(link)) for link in links])
 
     async def _maintain_locks(self) -> None:
@@ -466,16 +466,16 @@ class ShareFetcher:
             try:
                 await asyncio.sleep(TICK_S)
             except asyncio.CancelledError:
-                holds = (hold for link in self._links.values() for hold in link.session.holds.values())
-                if not self._is_closed and (answered := [hold for hold in holds if hold.answer is not None]):
-                    log.error("the consumer ends without close(), so its answer for %s may be lost", answered[0])
+                locks = (lock for link in self._links.values() for lock in link.session.locks.values())
+                if not self._is_closed and (acknowledged := [lock for lock in locks if lock.ack_type is not None]):
+                    log.error("the consumer ends without close(), so its answer for %s may be lost", acknowledged[0])
                 raise
 
             now = perf_counter()
             while self._arrived and now >= self._unclaimed_at:
-                _, hold = self._arrived.popleft()
-                if hold.lost is None:
-                    self.answer(hold, AcknowledgeType.PUT_BACK)
+                _, lock = self._arrived.popleft()
+                if lock.lost is None:
+                    self.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
 
             for link in list(self._links.values()):
                 if (lost := link.session.connection.lost) is not None:
@@ -501,13 +501,13 @@ class ShareFetcher:
                 log.error("%s", self._error)
 
     async def _close(self, link: Link, why: Closed) -> None:
-        async with link.lock:
-            for hold in link.session.holds.values():
-                if hold.answer is None and not hold.is_with_caller:
-                    hold.is_automatic = True
-                    link.session.acknowledge(hold, AcknowledgeType.PUT_BACK)
+        async with link.requesting:
+            for lock in link.session.locks.values():
+                if lock.ack_type is None and not lock.is_with_caller:
+                    lock.is_automatic = True
+                    link.session.acknowledge(lock, AcknowledgeType.PUT_BACK)
         await self._send(link)
-        async with link.lock:
+        async with link.requesting:
             link.session.abandon(why)
             if link.session.epoch != OPEN:
                 with contextlib.suppress(ClientError):  # closing the connection ends the session too

@@ -35,6 +35,7 @@ from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.plurals import first_few
 
 DEFAULT_RETRY_DELAY_MS = 100
 DEFAULT_OUTAGE_MS = 60_000
@@ -196,29 +197,29 @@ class Worker:
             await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers
         elif due is None and self._changes == changes:
             fetcher.idle_s = 0
-            return bool(self._running) or any(hold.lost is None for hold in self._waiting)
+            return bool(self._running) or any(lock.lost is None for lock in self._waiting)
         return True
 
     def _admit(self, jobs: list[Job]) -> None:
         self._is_wary = any(
-            not hold.limit.can_put_back and hold.delivery_count + 1 >= hold.limit.deliveries for _, hold in jobs
+            not lock.limit.can_put_back and lock.delivery_count + 1 >= lock.limit.deliveries for _, lock in jobs
         )
         if self._probe_at is not None:
             self._probe_at = perf_counter() + PROBE_S
 
-        for record, hold in sorted(jobs, key=lambda job: not job[1].is_last):
-            hold.is_kept = True
+        for record, lock in sorted(jobs, key=lambda job: not job[1].is_last):
+            lock.is_kept = True
             is_first = not self._is_busy and not self._queued
-            if self._is_stopping and hold.limit.can_put_back:
-                self._put_back([hold])
-            elif not (hold.is_last or self._queued or self._fatal):
-                self._start(record, hold)
-            elif is_first or not hold.limit.can_put_back:
-                self._queued.append((record, hold))
+            if self._is_stopping and lock.limit.can_put_back:
+                self._put_back([lock])
+            elif not (lock.is_last or self._queued or self._fatal):
+                self._start(record, lock)
+            elif is_first or not lock.limit.can_put_back:
+                self._queued.append((record, lock))
             else:  # don't queue this job: it would lose a delivery if a running job crashed the worker
-                self._put_back([hold])
-                if hold.is_last:
-                    self._due = hold.assigned
+                self._put_back([lock])
+                if lock.is_last:
+                    self._due = lock.assigned
 
     async def _make_way(self) -> None:
         """Wait for the running handlers, so that a job can run alone.
@@ -235,72 +236,72 @@ class Worker:
         await self._fetcher.flush()  # the next job may kill the worker
         self._is_alone = False
         while self._queued and not self._is_alone:
-            record, hold = self._queued.pop(0)
-            if hold.lost is None and hold.answer is None:  # closing the consumer may have put the job back
-                self._start(record, hold)
+            record, lock = self._queued.pop(0)
+            if lock.lost is None and lock.ack_type is None:  # closing the consumer may have put the job back
+                self._start(record, lock)
 
-    def _start(self, record: Record, hold: AcquisitionLock) -> None:
-        if hold.is_last:
+    def _start(self, record: Record, lock: AcquisitionLock) -> None:
+        if lock.is_last:
             self._is_alone = True
             log.warning(
-                "%s is in its last delivery, and runs alone: if it fails or kills the worker, it is given up", hold
+                "%s is in its last delivery, and runs alone: if it fails or kills the worker, it is given up", lock
             )
-        task = asyncio.create_task(self._do(record, hold))
-        self._running[task] = hold
+        task = asyncio.create_task(self._do(record, lock))
+        self._running[task] = lock
         task.add_done_callback(self._end)
 
-    async def _do(self, record: Record, hold: AcquisitionLock) -> None:
+    async def _do(self, record: Record, lock: AcquisitionLock) -> None:
         IN_HANDLER.set(self)
         if self._clock.is_behind:
             await self._clock.catch_up()
-        if not self._may_begin(hold):
+        if not self._may_begin(lock):
             return
 
         try:
-            await self._handle(record, hold)
+            await self._handle(record, lock)
         except BaseException as error:  # a task would throw SystemExit out of the event loop
             if is_own_cancellation(error):
                 raise
             if is_records_fault(error):
-                self._fail(hold, error)
+                self._fail(lock, error)
             else:  # stop the worker, or it would use up the deliveries of every job
                 self._fatal = self._fatal or error
         else:
             self._probe_at = None
-            self._fetcher.answer(hold, AcknowledgeType.ACCEPT)
+            self._fetcher.auto_acknowledge(lock, AcknowledgeType.ACCEPT)
 
-    def _may_begin(self, hold: AcquisitionLock) -> bool:
+    def _may_begin(self, lock: AcquisitionLock) -> bool:
         """Whether a job is still wanted. Other handlers may have run since it was fetched."""
-        if hold.lost is not None or hold.answer is not None or perf_counter() >= hold.expires_at:
+        if lock.lost is not None or lock.ack_type is not None or perf_counter() >= lock.expires_at:
             return False
-        return self._fatal is None and not (self._is_stopping and hold.limit.can_put_back)
+        return self._fatal is None and not (self._is_stopping and lock.limit.can_put_back)
 
-    def _fail(self, hold: AcquisitionLock, error: BaseException) -> None:
+    def _fail(self, lock: AcquisitionLock, error: BaseException) -> None:
         if self._has_cancelled:  # our cancellation may have caused the failure, so the job is put back
-            log.warning("handling %s failed as the worker stopped: %r", hold, described(error), exc_info=error)
+            log.warning("handling %s failed as the worker stopped: %r", lock, described(error), exc_info=error)
             return
-        is_retried = hold.answer is None and not hold.is_last
-        delay_s = self._rules.delay_s(hold.delivery_count, hold.limit.deliveries) if is_retried else 0
+        is_retried = lock.ack_type is None and not lock.is_last
+        delay_s = self._rules.delay_s(lock.delivery_count, lock.limit.deliveries) if is_retried else 0
         then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
         log.warning(
-            "handling %s failed in delivery %d: %r%s", hold, hold.delivery_count, described(error), then, exc_info=error
+            "handling %s failed in delivery %d: %r%s", lock, lock.delivery_count, described(error), then, exc_info=error
         )
         self._probe_at = perf_counter() + PROBE_S
         if delay_s:
-            self._waiting[hold] = asyncio.get_running_loop().call_later(delay_s, self._release, hold)
+            self._waiting[lock] = asyncio.get_running_loop().call_later(delay_s, self._release, lock)
         else:
-            self._fetcher.answer(hold, AcknowledgeType.RELEASE)
+            self._fetcher.auto_acknowledge(lock, AcknowledgeType.RELEASE)
 
-    def _release(self, hold: AcquisitionLock) -> None:
-        del self._waiting[hold]
-        self._fetcher.answer(hold, AcknowledgeType.RELEASE)
+    def _release(self, lock: AcquisitionLock) -> None:
+        del self._waiting[lock]
+        self._fetcher.auto_acknowledge(lock, AcknowledgeType.RELEASE)
         self._note_change()
 
     def _end(self, task: asyncio.Task[None]) -> None:
-        hold = self._running.pop(task)
+        lock = self._running.pop(task)
         self._hung.discard(task)
-        if hold not in self._waiting:
-            self._put_back([hold])  # does nothing if the job is already acknowledged
+        if lock not in self._waiting:
+            self._put_back([lock])  # does nothing if the job is already acknowledged
         elif self._is_stopping:
             self._end_waits()
         self._note_change()
@@ -311,14 +312,14 @@ class Worker:
         A job whose next delivery would be its last is put back instead, so that it still gets its full delay later.
         """
         while self._waiting:
-            hold, timer = self._waiting.popitem()
+            lock, timer = self._waiting.popitem()
             timer.cancel()
-            is_last_next = hold.delivery_count + 1 >= hold.limit.deliveries
-            self._fetcher.answer(hold, AcknowledgeType.PUT_BACK if is_last_next else AcknowledgeType.RELEASE)
+            is_last_next = lock.delivery_count + 1 >= lock.limit.deliveries
+            self._fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK if is_last_next else AcknowledgeType.RELEASE)
 
-    def _put_back(self, holds: list[AcquisitionLock]) -> None:
-        for hold in holds:
-            self._fetcher.answer(hold, AcknowledgeType.PUT_BACK)
+    def _put_back(self, locks: list[AcquisitionLock]) -> None:
+        for lock in locks:
+            self._fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
 
     async def _wait_for_handlers(
         self, why: str, change: Callable[[], Awaitable[object]], end_at: float = math.inf
@@ -337,7 +338,7 @@ class Worker:
 
     async def _wind_down(self) -> None:
         self._end_waits()
-        self._put_back([hold for _, hold in self._queued])
+        self._put_back([lock for _, lock in self._queued])
 
         self._has_cancelled = True
         for task in self._running:
@@ -356,5 +357,4 @@ class Worker:
                 task.cancel()
 
     def _names(self) -> str:
-        first, *others = (hold for task, hold in self._running.items() if task not in self._hung)
-        return f"{first} (and {len(others)} more)" if others else str(first)
+        return first_few([str(lock) for task, lock in self._running.items() if task not in self._hung], 1)

@@ -1,6 +1,6 @@
 """The records of a share consumer, and their decoding from a ShareFetch response. No I/O.
 
-A *hold* is the client's view of the broker's lock on one record. An *answer* is an acknowledgement that ends the lock.
+Each has an *acquisition lock* (KIP-932), until an *acknowledgement* ends it: accept, release, reject or put back.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class LockSession(Protocol):
     member_id: str
     connection: Connection
 
-    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None: ...
+    def acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -74,7 +74,7 @@ class AcquisitionLock:
     """When the request for the lock or its last renewal was sent. The broker's timer began no earlier."""
     expires_at: float
     """The time by which the broker's lock has certainly expired."""
-    answer: AcknowledgeType | None = None
+    ack_type: AcknowledgeType | None = None
     """How the record was answered. Renewing its lock isn't an answer."""
     is_automatic: bool = False
     """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
@@ -108,30 +108,35 @@ class ShareRecord(Record[K, V]):
 
     delivery_count: int
     """How often the group has handed this record out, this time included."""
-    _hold: AcquisitionLock | None = None
+    _lock: AcquisitionLock | None = None
 
     @property
     def is_held(self) -> bool:
         """Whether the consumer still has the record's lock, as far as it knows. If not, another worker may have it."""
-        hold = self._hold
-        if hold is None or hold.answer is not None or hold.lost is not None or hold.session.connection.lost is not None:
+        lock = self._lock
+        if (
+            lock is None
+            or lock.ack_type is not None
+            or lock.lost is not None
+            or lock.session.connection.lost is not None
+        ):
             return False
-        return not hold.is_doubtful and perf_counter() < hold.locked_at + hold.lock_s
+        return not lock.is_doubtful and perf_counter() < lock.locked_at + lock.lock_s
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave the lock out of a copy or a pickle, because only this consumer can acknowledge the record."""
-        return {name: value for name, value in vars(self).items() if name != "_hold"}
+        return {name: value for name, value in vars(self).items() if name != "_lock"}
 
     def __repr__(self) -> str:
         count = f", delivery_count={self.delivery_count}" if self.__dict__ else ""  # `_replace` drops the count
         return f"{super().__repr__()[:-1]}{count})"
 
 
-def held(record: Record[Any, Any], hold: AcquisitionLock) -> ShareRecord[Any, Any]:
+def with_lock(record: Record[Any, Any], lock: AcquisitionLock) -> ShareRecord[Any, Any]:
     """A record with its lock."""
     result: ShareRecord[Any, Any] = ShareRecord(*record)
-    result.delivery_count = hold.delivery_count
-    result._hold = hold
+    result.delivery_count = lock.delivery_count
+    result._lock = lock
     return result
 
 

@@ -1,8 +1,6 @@
 """A share consumer's session with one leader (KIP-932): its locks, its requests, and what the responses mean. No I/O.
 
 A session lives as long as its connection. When that ends, the leader releases the records that the session holds.
-
-``records`` defines *holds* (locked records) and *answers* (final acknowledgements).
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
-from walrusmq.client.errors import BrokerError, ClientError, counted
+from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.handlers import (
     FIRST_WARNING_S,
     NEXT_WARNING_S,
@@ -25,6 +23,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
+from walrusmq.runtime.plurals import counted
 
 OPEN = 0
 CLOSE = -1
@@ -44,8 +43,8 @@ log = logging.getLogger("walrusmq.client")
 class Acknowledgement(NamedTuple):
     """An answer or a renewal on its way to the leader."""
 
-    hold: AcquisitionLock
-    answer: AcknowledgeType
+    lock: AcquisitionLock
+    ack_type: AcknowledgeType
 
 
 Sent = dict[Assigned, list[Acknowledgement]]
@@ -62,7 +61,7 @@ class ShareSession:
         self.epoch = OPEN
         self.lock_s = 0.0
         """How long a lock lasts, as the leader last said."""
-        self.holds: dict[tuple[Assigned, int], AcquisitionLock] = {}
+        self.locks: dict[tuple[Assigned, int], AcquisitionLock] = {}
 
         self._group = group
         self.member_id = member_id
@@ -81,85 +80,87 @@ class ShareSession:
         """Whether acknowledgements are waiting for a request."""
         return bool(self._queued or self._suspects)
 
-    def acknowledge(self, hold: AcquisitionLock, answer: AcknowledgeType) -> None:
+    def acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
         """Queue an answer or a renewal. An answer replaces a renewal that hasn't been sent."""
-        if answer is not AcknowledgeType.RENEW:
-            hold.answer = answer
-        if hold.lost is not None:
-            self._fail([Acknowledgement(hold, answer)], hold.lost)
-        elif answer is not AcknowledgeType.RENEW or not hold.is_renewing:
-            hold.is_renewing = answer is AcknowledgeType.RENEW
-            self._queued[hold] = None
+        if ack_type is not AcknowledgeType.RENEW:
+            lock.ack_type = ack_type
+        if lock.lost is not None:
+            self._fail([Acknowledgement(lock, ack_type)], lock.lost)
+        elif ack_type is not AcknowledgeType.RENEW or not lock.is_renewing:
+            lock.is_renewing = ack_type is AcknowledgeType.RENEW
+            self._queued[lock] = None
 
     def abandon(self, why: ClientError) -> None:
         """Forget the unanswered records because the consumer is closing. Log those on their last delivery."""
-        for hold in [hold for hold in self.holds.values() if hold.answer is None]:
-            hold.lost = why
-            self._forget(hold)
-            if hold.is_last:
-                self._report_given_up(hold, "the consumer was closed in its last delivery")
+        for lock in [lock for lock in self.locks.values() if lock.ack_type is None]:
+            lock.lost = why
+            self._forget(lock)
+            if lock.is_last:
+                self._report_given_up(lock, "the consumer was closed in its last delivery")
 
     def maintain_locks(self, now: float) -> None:
         """Queue the automatic renewals that are due, and forget the locks that have expired."""
         expired = []
-        for hold in self.holds.values():
-            if hold.answer is not None or hold.is_renewing:
+        for lock in self.locks.values():
+            if lock.ack_type is not None or lock.is_renewing:
                 continue
-            if now >= hold.expires_at:
-                expired.append(hold)
-            elif hold.is_kept and now >= max(hold.locked_at + hold.lock_s * RENEW_AT, hold.next_renewal_at):
-                hold.next_renewal_at = now + hold.lock_s * RETRY_RENEWAL_AT
-                self.acknowledge(hold, AcknowledgeType.RENEW)
+            if now >= lock.expires_at:
+                expired.append(lock)
+            elif lock.is_kept and now >= max(lock.locked_at + lock.lock_s * RENEW_AT, lock.next_renewal_at):
+                lock.next_renewal_at = now + lock.lock_s * RETRY_RENEWAL_AT
+                self.acknowledge(lock, AcknowledgeType.RENEW)
 
-            if hold.warn_at <= now < hold.expires_at:
-                hold.warn_at = now + NEXT_WARNING_S
-                log.warning("share group %s is still waiting for the handler of %s", self._group, hold)
+            if lock.warn_at <= now < lock.expires_at:
+                lock.warn_at = now + NEXT_WARNING_S
+                log.warning("share group %s is still waiting for the handler of %s", self._group, lock)
 
         self._lose(expired, _lock_expired())
 
     def end(self, why: ClientError) -> None:
         """Mark all locks as lost and fail the unsent acknowledgements, because the connection has closed."""
-        self._lose(list(self.holds.values()), why)
+        self._lose(list(self.locks.values()), why)
         while self.has_unsent:
             self._pop_unsent()
 
-    def _lose(self, holds: list[AcquisitionLock], why: ClientError) -> None:
-        for hold in holds:
-            hold.lost = why
-            del self.holds[hold.assigned, hold.offset]
-            if hold.is_last and hold.answer is None:
-                self._report_given_up(hold, f"the lock of its last delivery is lost ({why})", is_sure=False)
-        if unanswered := [hold for hold in holds if hold.answer is None]:
-            what = f"{counted(len(unanswered), 'record')} that had no answer yet, from {unanswered[0]}"
+    def _lose(self, locks: list[AcquisitionLock], why: ClientError) -> None:
+        for lock in locks:
+            lock.lost = why
+            del self.locks[lock.assigned, lock.offset]
+            if lock.is_last and lock.ack_type is None:
+                self._report_given_up(lock, f"the lock of its last delivery is lost ({why})", is_sure=False)
+        if unacknowledged := [lock for lock in locks if lock.ack_type is None]:
+            what = f"{counted(len(unacknowledged), 'record')} that had no answer yet, from {unacknowledged[0]}"
             log.warning("the consumer of share group %s no longer holds %s: %s", self._group, what, why)
 
     def _fail(self, acknowledgements: list[Acknowledgement], why: ClientError) -> None:
-        for hold, answer in acknowledgements:
-            if answer is AcknowledgeType.RENEW:
-                hold.is_renewing = False
-                hold.is_doubtful = True
-                hold.is_kept &= why.is_retriable
+        for lock, ack_type in acknowledgements:
+            if ack_type is AcknowledgeType.RENEW:
+                lock.is_renewing = False
+                lock.is_doubtful = True
+                lock.is_kept &= why.is_retriable
             else:
-                self._forget(hold)
-                if answer is AcknowledgeType.REJECT or (hold.is_last and answer is not AcknowledgeType.GAP):
-                    self._report_given_up(hold, f"its last answer wasn't confirmed ({why})", is_sure=False)
+                self._forget(lock)
+                if ack_type is AcknowledgeType.REJECT or (lock.is_last and ack_type is not AcknowledgeType.GAP):
+                    self._report_given_up(lock, f"its last answer wasn't confirmed ({why})", is_sure=False)
         if failed := [
-            acknowledgement for acknowledgement in acknowledgements if acknowledgement.answer is not AcknowledgeType.GAP
+            acknowledgement
+            for acknowledgement in acknowledgements
+            if acknowledgement.ack_type is not AcknowledgeType.GAP
         ]:
             self._report(failed, why)
 
-    def _report_given_up(self, hold: AcquisitionLock, why: str, *, is_sure: bool = True) -> None:
-        if not hold.is_reported:
-            hold.is_reported = True
-            is_rejected = hold.answer is AcknowledgeType.REJECT
-            verb = "has" if is_sure and (is_rejected or hold.limit.is_known) else "may have"
+    def _report_given_up(self, lock: AcquisitionLock, why: str, *, is_sure: bool = True) -> None:
+        if not lock.is_reported:
+            lock.is_reported = True
+            is_rejected = lock.ack_type is AcknowledgeType.REJECT
+            verb = "has" if is_sure and (is_rejected or lock.limit.is_known) else "may have"
             level = logging.WARNING if is_rejected else logging.ERROR
-            what = f"{hold} in delivery {hold.delivery_count}"
+            what = f"{lock} in delivery {lock.delivery_count}"
             log.log(level, "share group %s %s given up %s: %s", self._group, verb, what, why)
 
-    def _forget(self, hold: AcquisitionLock) -> None:
-        if self.holds.get((hold.assigned, hold.offset)) is hold:
-            del self.holds[hold.assigned, hold.offset]
+    def _forget(self, lock: AcquisitionLock) -> None:
+        if self.locks.get((lock.assigned, lock.offset)) is lock:
+            del self.locks[lock.assigned, lock.offset]
 
     def _pop_unsent(self) -> Sent:
         """The acknowledgements for the next request. Those whose locks are known to be gone fail here."""
@@ -167,19 +168,19 @@ class ShareSession:
         searched = set(sent)
         self._suspects = {assigned: halves for assigned, halves in self._suspects.items() if halves}
 
-        for hold in [hold for hold in self._queued if hold.assigned not in searched]:
-            del self._queued[hold]
-            answer = AcknowledgeType.RENEW if hold.answer is None else hold.answer
-            sent.setdefault(hold.assigned, []).append(Acknowledgement(hold, answer))
+        for lock in [lock for lock in self._queued if lock.assigned not in searched]:
+            del self._queued[lock]
+            ack_type = AcknowledgeType.RENEW if lock.ack_type is None else lock.ack_type
+            sent.setdefault(lock.assigned, []).append(Acknowledgement(lock, ack_type))
 
         lost: dict[ClientError, list[Acknowledgement]] = {}
         for own in sent.values():
             for acknowledgement in own:
-                if acknowledgement.hold.lost is not None:
-                    lost.setdefault(acknowledgement.hold.lost, []).append(acknowledgement)
+                if acknowledgement.lock.lost is not None:
+                    lost.setdefault(acknowledgement.lock.lost, []).append(acknowledgement)
             own[:] = sorted(
-                (acknowledgement for acknowledgement in own if acknowledgement.hold.lost is None),
-                key=lambda acknowledgement: acknowledgement.hold.offset,
+                (acknowledgement for acknowledgement in own if acknowledgement.lock.lost is None),
+                key=lambda acknowledgement: acknowledgement.lock.offset,
             )
         for why, failed in lost.items():
             self._fail(failed, why)
@@ -197,7 +198,7 @@ class ShareSession:
         self._partitions = wanted
 
         can_carry = not self._suspects and all(
-            hold.answer is not None and hold.assigned in wanted for hold in self._queued
+            lock.ack_type is not None and lock.assigned in wanted for lock in self._queued
         )
         sent = self._pop_unsent() if can_carry else {}
 
@@ -242,7 +243,7 @@ class ShareSession:
         request = self.close_request()
         request.share_session_epoch = self.epoch
         request.is_renew_ack = any(
-            acknowledgement.answer is AcknowledgeType.RENEW for own in sent.values() for acknowledgement in own
+            acknowledgement.ack_type is AcknowledgeType.RENEW for own in sent.values() for acknowledgement in own
         )
         for topic_id, numbers in _by_topic(sent).items():
             partitions = [
@@ -277,27 +278,27 @@ class ShareSession:
             if code == ErrorCode.INVALID_RECORD_STATE and len(own) > 1:
                 self._suspects.setdefault(assigned, deque()).extendleft((own[len(own) // 2 :], own[: len(own) // 2]))
             elif code:
-                self._fail(own, BrokerError(code, f"acknowledging in {own[0].hold.where}", message))
+                self._fail(own, BrokerError(code, f"acknowledging in {own[0].lock.where}", message))
             else:
                 self._confirm(own, sent_at, now)
         return parts
 
     def _confirm(self, acknowledgements: list[Acknowledgement], sent_at: float, now: float) -> None:
-        for hold, answer in acknowledgements:
-            if answer is AcknowledgeType.RENEW:
-                hold.is_renewing = hold.is_doubtful = False
-                hold.locked_at = sent_at
-                hold.expires_at = now + self.lock_s
-                hold.lock_s = self.lock_s
+        for lock, ack_type in acknowledgements:
+            if ack_type is AcknowledgeType.RENEW:
+                lock.is_renewing = lock.is_doubtful = False
+                lock.locked_at = sent_at
+                lock.expires_at = now + self.lock_s
+                lock.lock_s = self.lock_s
                 continue
-            self._forget(hold)
-            is_spent = answer is AcknowledgeType.RELEASE or (
-                answer is AcknowledgeType.PUT_BACK and not hold.limit.can_put_back
+            self._forget(lock)
+            is_spent = ack_type is AcknowledgeType.RELEASE or (
+                ack_type is AcknowledgeType.PUT_BACK and not lock.limit.can_put_back
             )
-            if answer is AcknowledgeType.REJECT:
-                self._report_given_up(hold, "it was rejected")
-            elif is_spent and hold.is_last:
-                self._report_given_up(hold, "it has no delivery left")
+            if ack_type is AcknowledgeType.REJECT:
+                self._report_given_up(lock, "it was rejected")
+            elif is_spent and lock.is_last:
+                self._report_given_up(lock, "it has no delivery left")
 
     def acquire(
         self,
@@ -310,9 +311,9 @@ class ShareSession:
     ) -> dict[int, AcquisitionLock]:
         """Hold these offsets, each with its delivery count. If one was held already, that lock has expired."""
         self._lose(
-            [self.holds[assigned, offset] for offset in counts if (assigned, offset) in self.holds], _lock_expired()
+            [self.locks[assigned, offset] for offset in counts if (assigned, offset) in self.locks], _lock_expired()
         )
-        holds = {
+        locks = {
             offset: AcquisitionLock(
                 self,
                 assigned,
@@ -327,8 +328,8 @@ class ShareSession:
             )
             for offset, count in counts.items()
         }
-        self.holds.update(((assigned, offset), hold) for offset, hold in holds.items())
-        return holds
+        self.locks.update(((assigned, offset), lock) for offset, lock in locks.items())
+        return locks
 
 
 def _lock_expired() -> BrokerError:
@@ -354,16 +355,16 @@ def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.Ack
     """Merge consecutive offsets that have the same answer into ranges."""
     ranges: list[share_fetch.AcknowledgementBatch] = []
     before = None
-    for hold, answer in acknowledgements:
-        if answer is before and ranges[-1].last_offset + 1 == hold.offset:
-            ranges[-1].last_offset = hold.offset
+    for lock, ack_type in acknowledgements:
+        if ack_type is before and ranges[-1].last_offset + 1 == lock.offset:
+            ranges[-1].last_offset = lock.offset
         else:
-            is_put_back = answer is AcknowledgeType.PUT_BACK
-            before = answer
-            kinds = [int(AcknowledgeType.RELEASE if is_put_back else answer)]
+            is_put_back = ack_type is AcknowledgeType.PUT_BACK
+            before = ack_type
+            kinds = [int(AcknowledgeType.RELEASE if is_put_back else ack_type)]
             ranges.append(
                 share_fetch.AcknowledgementBatch(
-                    first_offset=hold.offset, last_offset=hold.offset, acknowledge_types=kinds, is_put_back=is_put_back
+                    first_offset=lock.offset, last_offset=lock.offset, acknowledge_types=kinds, is_put_back=is_put_back
                 )
             )
     return ranges

@@ -19,6 +19,7 @@ from walrusmq import cli
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.kafka_tools import find_tool
 from walrusmq.cli.parsing.commands import Failed, report, tell
+from walrusmq.client.network.servers import Servers
 from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.kafka_images.commands.rpk import redpanda, rpk
 from walrusmq.kafka_images.commands.stand_in import StandIn, StandInGroup
@@ -37,7 +38,7 @@ def _server_option(function: Callable[..., Any]) -> Callable[..., Any]:
 
 @click.command("kafka-broker-api-versions", cls=StandIn)
 @_server_option
-async def kafka_broker_api_versions(bootstrap: str) -> None:
+async def kafka_broker_api_versions(bootstrap: Servers) -> None:
     """Print the brokers. This is WalrusMQ's stand-in for health checks: it leaves the versions out."""
     from walrusmq.client.admin.admin import Admin
 
@@ -53,7 +54,7 @@ def kafka_cluster() -> None:
 
 @kafka_cluster.command("cluster-id")
 @_server_option
-async def cluster_id(bootstrap: str) -> None:
+async def cluster_id(bootstrap: Servers) -> None:
     """Print the cluster's id."""
     from walrusmq.client.admin.admin import Admin
 
@@ -65,7 +66,7 @@ async def cluster_id(bootstrap: str) -> None:
 @click.argument("action", type=click.Choice(["describe"]))
 @click.option("--status", is_flag=True, required=True)
 @_server_option
-async def kafka_metadata_quorum(action: str, status: bool, bootstrap: str) -> None:
+async def kafka_metadata_quorum(action: str, status: bool, bootstrap: Servers) -> None:
     """Print the state of the metadata log. This is WalrusMQ's stand-in for health checks."""
     from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import check
@@ -101,7 +102,7 @@ def cub() -> None:
 @click.argument("brokers", type=click.IntRange(1))
 @click.argument("timeout_s", type=click.IntRange(1, 86_400), metavar="SECONDS")
 @_server_option
-async def kafka_ready(brokers: int, timeout_s: int, bootstrap: str) -> None:
+async def kafka_ready(brokers: int, timeout_s: int, bootstrap: Servers) -> None:
     """Wait until the cluster has that many brokers."""
     from walrusmq.client.admin.admin import Admin
     from walrusmq.client.errors import ClientError

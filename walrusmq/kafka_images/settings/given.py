@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.protection import GUARDS, is_blank_guard
 from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, Source, is_service_link, quote_text
+from walrusmq.runtime.plurals import first_few
 from walrusmq.runtime.properties import backslash_advice, entries, unescaped
 from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text, unquoted
 
@@ -202,9 +203,8 @@ class KafkaSetup:
         parts = []
         for outcome in Outcome:
             if labels := sorted(label for label, found in self._outcomes.items() if found is outcome):
-                more = f" and {len(labels) - MAX_NAMED} more" if len(labels) > MAX_NAMED else ""
-                named = ", ".join(label[:MAX_SHOWN_CHARACTERS] for label in labels[:MAX_NAMED])
-                parts.append(f"{outcome.value}: {named}{more}")
+                named = first_few([label[:MAX_SHOWN_CHARACTERS] for label in labels], MAX_NAMED)
+                parts.append(f"{outcome.value}: {named}")
         return f"{self.product}'s settings {'; '.join(parts)}" if parts else ""
 
 

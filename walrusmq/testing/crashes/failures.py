@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from signal import Signals
 from typing import NamedTuple
 
+from walrusmq.runtime.plurals import first_few
 from walrusmq.testing.at_least_once.fixes import START_AT_EARLIEST, Fix, early_commit_fix
 from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Position, Status
 
@@ -96,9 +97,7 @@ def describe_failure(failure: Failure, seed: int, output: str) -> str:
 
 def listed(numbers: Collection[int]) -> str:
     """Name some inputs: ``inputs 3, 4``."""
-    shown = ", ".join(map(str, sorted(numbers)[:SHOWN_INPUTS]))
-    if len(numbers) > SHOWN_INPUTS:
-        return f"inputs {shown} and {len(numbers) - SHOWN_INPUTS} more"
+    shown = first_few([str(number) for number in sorted(numbers)], SHOWN_INPUTS)
     return f"input {shown}" if len(numbers) == 1 else f"inputs {shown}"
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from walrusmq.runtime.plurals import counted
 from walrusmq.testing.without_docker import COUNTS
 
 KEY = "walrus_containers"
@@ -48,4 +49,4 @@ class Summary:
 
 
 def _counted(count: int, noun: str) -> str:
-    return f"{count or 'no'} {noun}{'s' if count > 1 else ''}"
+    return counted(count, noun) if count else f"no {noun}"
