@@ -27,6 +27,8 @@ from walrusmq.metrics.catalogue import CATALOGUE, Metric
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 from walrusmq.protocol.messages import API_BY_KEY
 
+MIN_FAMILY = 3
+"""This many settings with the same first word get a line of their own."""
 DOCS = Path(__file__).parent
 BLOCK = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 SCOPE_MARKS = {Scope.NODE: "", Scope.CLUSTER: "ᶜ", Scope.DATA: "ᴰ", Scope.CAPABILITY: "ᴬ"}
@@ -110,7 +112,14 @@ def topic_configs_without_effect() -> str:
 
 def settings_without_effect() -> str:
     """The names of Kafka's broker settings that are accepted, but do nothing."""
-    return names(each for each in SETTINGS_WITHOUT_EFFECT.values() if not isinstance(each.type, Fixed))
+    families: dict[str, list[Setting]] = {}
+    for name, setting in sorted(SETTINGS_WITHOUT_EFFECT.items()):
+        if not isinstance(setting.type, Fixed):
+            families.setdefault(name.partition(".")[0], []).append(setting)
+
+    large = [family for family in families.values() if len(family) >= MIN_FAMILY]
+    others = [setting for family in families.values() if family not in large for setting in family]
+    return "".join(f"- {names(family)}" for family in [*large, others])
 
 
 def refused_settings() -> str:
