@@ -21,6 +21,7 @@ from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     HEADER_START_BYTES,
     NO_RESPONSE,
+    OFFSET_COMMIT_KEY,
     SHORT_ELEMENTS,
     EncodedResponse,
     FramedOutcome,
@@ -63,6 +64,7 @@ class Dispatcher:
     """Serves the requests of a listener's connections. Each handler is imported when its API is first used."""
 
     __slots__ = (
+        "_commits",
         "_import_lock",
         "_metrics",
         "_modules",
@@ -101,6 +103,8 @@ class Dispatcher:
         self._slicer = slicer
         self._routes: dict[int, Route] = {}
         self._tasks: set[asyncio.Task[FramedOutcome | None]] = set()
+        self._commits: set[asyncio.Future[Any]] = set()
+        """A future for each offset commit that waits without a task. A shutdown lets them finish too."""
 
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
         """Serve the request in `view[start:end]`: answer it, queue it for a later answer, or close the connection."""
@@ -186,7 +190,8 @@ class Dispatcher:
             outgoing.add([outcome], slot)
         elif type(outcome) is Deferred:
             slot = slot or outgoing.reserve(request_bytes, route.is_produce)
-            outcome.when_done(partial(self._respond, connection, slot, route, correlation_id, request_bytes))
+            respond = partial(self._respond, connection, slot, route, correlation_id, request_bytes)
+            outcome.when_done(self._track_commit(respond) if route.api_key == OFFSET_COMMIT_KEY else respond)
         elif type(outcome) is list:  # a frame that was encoded in slices
             outgoing.add(outcome, slot)
         elif outcome is NO_RESPONSE:
@@ -208,6 +213,18 @@ class Dispatcher:
                 self._close_after_bug(connection, route, slot)
             else:
                 outgoing.add(parts, slot)
+
+    def _track_commit(self, respond: Callable[[Any], None]) -> Callable[[Any], None]:
+        """Make `finish` wait until the returned function has responded."""
+        answered = asyncio.get_running_loop().create_future()
+        self._commits.add(answered)
+
+        def respond_and_forget(response: Any) -> None:
+            self._commits.remove(answered)
+            answered.set_result(None)
+            respond(response)
+
+        return respond_and_forget
 
     def _prepare(self, connection: Connection, frame: memoryview) -> tuple[Route, RequestContext, int] | None:
         """Read a header that differs from the last one of its connection. None if it can't be served now."""
@@ -410,8 +427,8 @@ class Dispatcher:
 
     async def finish(self, grace_s: float) -> None:
         """Wait up to ``grace_s`` for running handlers, then cancel them."""
-        if self._tasks:
-            await asyncio.wait(self._tasks, timeout=grace_s)
+        if running := self._commits.union(self._tasks):
+            await asyncio.wait(running, timeout=grace_s)
         for task in list(self._tasks):
             task.cancel()
         if self._tasks:

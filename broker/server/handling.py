@@ -22,6 +22,7 @@ from walrusmq.runtime.waits import Deferred
 PRODUCE_KEY = 0
 FETCH_KEY = 1
 API_VERSIONS_KEY = 18
+OFFSET_COMMIT_KEY = 8
 SHARE_FETCH_KEY = 78
 #: How every request begins: API key and version, correlation id, length of the client id.
 HEADER_START_BYTES = 10

@@ -10,7 +10,8 @@ batch with the same base offset and base timestamp.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, MessageTooLarge
 from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec, compress, decompress
@@ -160,7 +161,13 @@ def _skip_headers(records: bytes, position: int, count: int, pause: Pause) -> in
 def batch_keys(
     batch: bytes | memoryview, max_bytes: int = MAX_UNPACKED_BYTES, pause: Pause = no_pause
 ) -> Iterator[tuple[int, bytes | None]]:
-    """Offset and key of each record of one whole batch. Raises what `unpack` and `walk` do."""
+    """Offset and key of each record of one whole batch. Iterating raises what `unpack` and `walk` do."""
+    return chain.from_iterable(_runs_of_keys(batch, max_bytes, pause))
+
+
+def _runs_of_keys(
+    batch: bytes | memoryview, max_bytes: int, pause: Pause
+) -> Iterator[Iterable[tuple[int, bytes | None]]]:
     header, records = unpack(batch, max_bytes)
     base_offset = header.base_offset
 
@@ -169,11 +176,11 @@ def batch_keys(
     if skimmed is not None and skimmed.has_all_keys:
         for first in range(0, len(keys), KEYS_BEFORE_PAUSE):
             pause()
-            yield from enumerate(keys[first : first + KEYS_BEFORE_PAUSE], base_offset + first)
+            yield enumerate(keys[first : first + KEYS_BEFORE_PAUSE], base_offset + first)
         return
 
     for _, _, _, offset_delta, start, size, _, _ in walk(records, header, pause):
-        yield base_offset + offset_delta, None if size < 0 else records[start : start + size]
+        yield [(base_offset + offset_delta, None if size < 0 else records[start : start + size])]
 
 
 def first_since(

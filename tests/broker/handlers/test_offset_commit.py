@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -65,3 +66,23 @@ async def test_an_offset_can_be_kept_forever(tmp_path: Path) -> None:
         assert await committed(wire, "g") == (5, "")
         await node.coordinator.expire_offsets()
         assert await committed(wire, "g") == (5, "")
+
+
+async def test_a_shutdown_lets_a_commit_finish_that_waits_for_its_sync(tmp_path, monkeypatch):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert await commit(wire, "g", 3) == 0
+
+        syncs, held = node.store.resources.commit, asyncio.Queue()
+        with monkeypatch.context() as patched:
+            patched.setattr(syncs, "request", lambda *sync: held.put_nowait(sync))
+            answer = asyncio.ensure_future(commit(wire, "g", 4))
+            sync = await held.get()
+
+        finishing = asyncio.ensure_future(node._ports.dispatcher.finish(60))
+        await asyncio.sleep(0)
+        assert not finishing.done()
+        syncs.request(*sync)
+        await finishing
+        assert await answer == 0

@@ -391,3 +391,13 @@ async def test_clients_cannot_produce_to_internal_topics(tmp_path: Path) -> None
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=[change]))
         part = await response_to(wire, "__consumer_offsets", keyed(b"k"))
         assert part.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION, "also after a config change"
+
+
+async def test_repeated_requests_are_checked_and_recompressed_like_the_first(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
+        await create_topic(wire, "t", cleanup_policy="compact", compression_type="lz4")
+        for offset in range(5):
+            assert (await response_to(wire, "t", keyed(b"k"))).base_offset == offset
+            refused = await response_to(wire, "t", keyed(b"k", None))
+            assert [error.batch_index for error in refused.record_errors] == [1]
+        assert [batch.header.codec for batch in await fetched_batches(wire, "t")] == [Codec.LZ4] * 5

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.wire.group_members import commit, make_coordinator
 from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers import produce as handler
@@ -109,3 +110,13 @@ async def test_keyed_traffic_is_not_decoded_and_each_answer_names_its_partition(
         assert await send(2, INNER[:-1] + b"?") == (2, ErrorCode.CORRUPT_MESSAGE, -1)
         disk.fail("fdatasync", path="/topics/")
         assert await send(4) == (4, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, -1)
+
+
+async def test_repeated_requests_cannot_write_to_an_internal_topic(tmp_path: Path) -> None:
+    async with running_node(tmp_path, offsets_topic_num_partitions=1) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert await commit(wire, "g", 3) == 0
+        for _ in range(4):
+            answer = only_partition(await wire.ask(produce("__consumer_offsets", INNER), 9))
+            assert answer.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
