@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
-from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_REPLICAS, Load
+from benchmarks.compared_loads import DEFAULTS, HABITS, SAME_DURABILITY, THREE_REPLICAS, Load
 from benchmarks.failover import VICTIMS, pauses_s
 from benchmarks.idle import idle_cluster_percent
 from benchmarks.local_cluster import NODES, local_cluster
@@ -32,6 +32,7 @@ from benchmarks.target import Target
 
 ROOT = Path(__file__).parents[1]
 BEGIN, END = "<!-- python -m benchmarks.compare --write -->\n", "<!-- end of its output -->\n"
+BEGIN_HABITS = "<!-- python -m benchmarks.compare --habits --write -->\n"
 #: The README has the rows that start like this, without their ratios. They include those where Kafka wins.
 HEADLINES = (
     "| load | unit | WalrusMQ | Kafka ",
@@ -41,8 +42,6 @@ HEADLINES = (
     "| consume |",
     "| start |",
 )
-#: The README's row that this command can't measure fairly, and so keeps. docs/performance.md says why.
-TOP_RATE = "| top rate "
 #: A start takes long, and varies little.
 MAX_START_ROUNDS = 3
 #: The time between a broker's first answer and the look at its memory.
@@ -67,12 +66,19 @@ class Comparison:
         self.has_failed = False
 
     def run(self) -> None:
-        """Measure everything."""
+        """Measure the main tables, or that of the habits."""
         options, cpus = self._options, self._cpus
         self._say(f"{machine()}, {len(cpus)} cores, {time.strftime('%Y-%m-%d')}. Rounds for each row: {options.runs}.")
         if options.scale < 1 or not options.warm_up:
             self._say(f"**This is a trial at scale {options.scale}. Java is cold, so the figures say little.**")
         os.sched_setaffinity(0, {cpus[-1]})
+        if options.habits:
+            self._table("Topics and habits, with the default settings")
+            with self._reporting("one node"), self._warm_nodes(HABITS) as (default, _, kafka):
+                self._loads(HABITS, default, kafka)
+            self._say("", *self._notes)
+            return
+
         self._table("The everyday load, with the default settings: WalrusMQ syncs, Kafka doesn't")
         with self._reporting("one node"):
             self._one_node()
@@ -88,16 +94,22 @@ class Comparison:
 
     def _one_node(self) -> None:
         fsync = self._options.fsync
-        with single_nodes(fsync, self._cpus[0]) as (default, ours, kafka):
+        with self._warm_nodes(DEFAULTS + SAME_DURABILITY) as (default, ours, kafka):
+            self._loads(DEFAULTS, default, kafka)
+            heading = "The same durability: neither syncs, unless the row says that both do"
+            self._table(heading if fsync == "never" else f"With `fsync={fsync}`")
+            self._loads(SAME_DURABILITY, ours, kafka)
+
+    @contextlib.contextmanager
+    def _warm_nodes(self, loads: Sequence[Load]) -> Iterator[tuple[Target, Target, Target]]:
+        """Like `single_nodes`, after Kafka has been warmed up with these loads."""
+        with single_nodes(self._options.fsync, self._cpus[0]) as (default, ours, kafka):
             assert kafka.pid is not None
             pin_threads(kafka.pid, self._cpus)  # on one busy core, Java's compiler would need minutes
-            seconds = self._warm_up(kafka, DEFAULTS + SAME_DURABILITY)
+            seconds = self._warm_up(kafka, loads)
             pin_threads(kafka.pid, self._cpus[:1])
             with self._watching_compiler("one node", [kafka.pid], seconds):
-                self._loads(DEFAULTS, default, kafka)
-                heading = "The same durability: neither syncs, unless the row says that both do"
-                self._table(heading if fsync == "never" else f"With `fsync={fsync}`")
-                self._loads(SAME_DURABILITY, ours, kafka)
+                yield default, ours, kafka
 
     def _three_nodes(self) -> None:
         """Measure only WalrusMQ: three nodes of Kafka overload a small machine, so a ratio would be unfair."""
@@ -173,14 +185,17 @@ def _killed_leader(index: int) -> Round:
 
 def write_pages(root: Path, lines: Sequence[str]) -> None:
     """Write a run's tables into docs/performance.md, and its main figures into the README."""
-    readme = root / "README.md"
     headlines = dict.fromkeys(line for line in lines if line.startswith(HEADLINES))
     without_ratios = ["|".join(line.split("|")[:5]).removesuffix("|") + "|" for line in headlines]
-    kept = [line for line in readme.read_text("utf-8").splitlines() if line.startswith(TOP_RATE)]
+    replace_output(root / "docs" / "performance.md", BEGIN, lines)
+    replace_output(root / "README.md", BEGIN, without_ratios)
 
-    for page, part in ((root / "docs" / "performance.md", lines), (readme, without_ratios + kept)):
-        before, rest = page.read_text("utf-8").split(BEGIN)
-        page.write_text("\n".join([before + BEGIN, *part, "", END + rest.split(END)[1]]), "utf-8")
+
+def replace_output(page: Path, begin: str, lines: Sequence[str]) -> None:
+    """Replace what a page has between the comment ``begin`` and the next `END`."""
+    before, rest = page.read_text("utf-8").split(begin)
+    _, after = rest.split(END, 1)
+    page.write_text("\n".join([before + begin, *lines, "", END + after]), "utf-8")
 
 
 def main(arguments: list[str]) -> int:
@@ -199,6 +214,7 @@ def main(arguments: list[str]) -> int:
         default="never",
         help="WalrusMQ's setting after the first table (default never, as in Kafka)",
     )
+    parser.add_argument("--habits", action="store_true", help="measure compacted and lz4 topics, and commits, instead")
     parser.add_argument("--write", action="store_true", help="also update docs/performance.md and the README")
     options = parser.parse_args(arguments)
     if options.runs < 1 or options.warm_up < 0 or not options.scale >= 0.001:
@@ -208,7 +224,9 @@ def main(arguments: list[str]) -> int:
     except KafkaUnavailable as error:
         sys.exit(str(error))
     comparison.run()
-    if options.write:
+    if options.write and options.habits:
+        replace_output(ROOT / "docs" / "performance.md", BEGIN_HABITS, comparison.lines)
+    elif options.write:
         write_pages(ROOT, comparison.lines)
     return int(comparison.has_failed)
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from benchmarks.everyday import Everyday
 from benchmarks.figures import ACKS_ALL, MB, Measure
+from benchmarks.habits import commit_each, fill, send_singly
 from benchmarks.one_in_flight import repeat
 from benchmarks.requests import VALUE_BYTES, produce_one, produce_to_each
 from benchmarks.target import PATIENCE_S, Target
@@ -21,7 +23,8 @@ EAGER = {"fetch.queue.backoff.ms": 1}
 SMALL_BATCH_RECORDS, IN_FLIGHT = 148, 5
 
 PER_GB = ("broker_cpu_s_per_gb",)
-PER_RECORD = ("broker_cpu_us_per_record", "delay_p50_ms", "delay_p99_ms")
+CPU_PER_RECORD = ("broker_cpu_us_per_record",)
+PER_RECORD = (*CPU_PER_RECORD, "delay_p50_ms", "delay_p99_ms")
 PER_REQUEST = ("requests_per_s", "broker_cpu_us_per_request")
 
 
@@ -108,7 +111,13 @@ EVERYDAY = (
 NEAR_THE_LIMIT = Everyday(partitions=100, rate_per_s=10_000, groups=1)
 DEFAULTS = (
     *(Load(str(load), load.measure, PER_RECORD) for load in EVERYDAY),
-    Load(str(NEAR_THE_LIMIT), NEAR_THE_LIMIT.measure, ("broker_cpu_us_per_record",)),
+    Load(str(NEAR_THE_LIMIT), NEAR_THE_LIMIT.measure, CPU_PER_RECORD),
+)
+HABITS = (
+    Load("bulk into a compacted topic", partial(fill, {"cleanup.policy": "compact"}, "lz4"), CPU_PER_RECORD),
+    Load("bulk into an lz4 topic", partial(fill, {"compression.type": "lz4"}, "none"), CPU_PER_RECORD),
+    Load("one record at a time", send_singly, CPU_PER_RECORD),
+    Load("a commit after each record", commit_each, CPU_PER_RECORD),
 )
 SAME_DURABILITY = (
     Load("32 connections, both sync", _requests(32, 4, {"flush.messages": "1"}), PER_REQUEST),

@@ -12,7 +12,7 @@ import pytest
 from benchmarks import compare
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
 from benchmarks.compare import BEGIN, END, Comparison, write_pages
-from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_REPLICAS, Load
+from benchmarks.compared_loads import DEFAULTS, HABITS, SAME_DURABILITY, THREE_REPLICAS, Load
 from benchmarks.everyday import Everyday
 from benchmarks.side_by_side import one_round, row
 from benchmarks.target import own_broker
@@ -71,9 +71,8 @@ def test_a_run_replaces_the_tables_of_the_page_and_the_readme_and_nothing_else(t
     alone = ["| load | unit | WalrusMQ |", "| --- | --- | ---: |", "| three idle nodes | % of a core | 2 |"]
     lines = ["a machine", "", *head, start, "", *head, failed, "| TLS, consume | broker CPU s/GB |", "", *alone]
 
-    (top_rate,) = (line for line in (ROOT / "README.md").read_text("utf-8").splitlines() if "| top rate" in line)
     short = ["| load | unit | WalrusMQ | Kafka 4 |", "| --- | --- | ---: | ---: |", "| start | MB idle | 1 | 2 |"]
-    expected = {"docs/performance.md": lines, "README.md": [*short, failed, top_rate]}
+    expected = {"docs/performance.md": lines, "README.md": [*short, failed]}
     for name in expected:
         (tmp_path / name).write_bytes((ROOT / name).read_bytes())
     write_pages(tmp_path, lines)
@@ -114,6 +113,14 @@ def test_the_everyday_load_gives_the_figures_of_its_rows():
     assert tuple(figure) == DEFAULTS[0].keys
     assert figure["broker_cpu_us_per_record"] > 0
     assert 0 < figure["delay_p50_ms"] <= figure["delay_p99_ms"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_each_habit_gives_the_figure_of_its_row():
+    with own_broker({}) as target:
+        for load in HABITS:
+            assert load.measure(target, 0.2)[load.keys[0]] > 0
 
 
 def test_the_readme_gets_an_everyday_load():
