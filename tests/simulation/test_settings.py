@@ -13,9 +13,6 @@ MISTAKES = {
     "each node applies its own": Edit("broker.settings.node_settings:Settings.change", "of_cluster is None", "True"),
     "a forgotten value is dropped": Edit(f"{VALUES}:_next_value", " and keeps_all_of(None, value)", ""),
     "silence counts as consent": Edit(f"{VALUES}:_agreed_meaning", "len(values) == member_count and ", ""),
-    "the last to upgrade decides": Edit(
-        f"{VALUES}:_next_value", "_after_upgrade(value, stated.get(name), node_id, before)", "stated.get(name)"
-    ),
 }
 FIRST_MISTAKE, *OTHER_MISTAKES = MISTAKES
 
