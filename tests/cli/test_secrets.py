@@ -30,6 +30,7 @@ ARGUMENTS = {
     "topics create": "t",
     "topics describe": "t",
     "topics alter": "t --partitions 2",
+    "topics purge": "t --yes",
     "topics delete": "other --yes",
     "groups describe": "g",
     "groups reset": "g --to earliest --topic t",
