@@ -156,7 +156,7 @@ class Startup:
         await end_draining(self._parts.me, self._parts.image, self._parts.proposer)
 
         feature_levels = FeatureLevels(self._parts.image, self._parts.proposer)
-        await feature_levels.start()
+        await feature_levels.start(self._cluster.registration.profile)
         self._opened.push_async_callback(feature_levels.stop)
 
         late_profile = LateProfile(self._parts, self._cluster.registration.profile)

@@ -20,7 +20,7 @@ WARN_EVERY_S = 60.0
 
 
 class LateProfile:
-    """Needed by a founder, which registers at the first level, and by the nodes that run when an upgrade ends."""
+    """Needed by the nodes that found a cluster together, and by those that run when an upgrade ends."""
 
     def __init__(self, parts: NodeParts, profile: NodeProfile) -> None:
         self._parts = parts

@@ -45,7 +45,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
-from walrusmq.broker.metadata.profiles import SetProfile
+from walrusmq.broker.metadata.profiles import NodeProfile, SetProfile
 from walrusmq.broker.metadata.quotas import SetQuotas, set_quotas
 from walrusmq.broker.metadata.refusals import (
     FeatureLevelRefused,
@@ -152,8 +152,12 @@ def _register_profile(image: ImageState, index: int, before: NodeImage | None, c
 
 def _set_profile(image: ImageState, index: int, command: SetProfile) -> None:
     check_incarnation(image, command.node_id, command.incarnation)
+    _record_profile(image, image.nodes[command.node_id], command.profile)
+
+
+def _record_profile(image: ImageState, node: NodeImage, profile: NodeProfile) -> None:
     statements = statements_of(image.nodes)
-    image.nodes[command.node_id].profile = command.profile
+    node.profile = profile
     image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
 
 
@@ -403,6 +407,10 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
                 partition.is_automatic = True
 
     image.feature_level = command.level
+
+    if command.profile is not None and image.supports(Feature.CLUSTER_SETTINGS) and len(image.nodes) == 1:
+        (node,) = image.nodes.values()
+        _record_profile(image, node, node.profile or command.profile)
 
 
 def _raise_floors(image: ImageState, index: int, command: RaiseFloors) -> None:

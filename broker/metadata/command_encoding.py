@@ -6,6 +6,7 @@ On disk and between nodes a command is: type (int16), version (int16), then the 
 from __future__ import annotations
 
 import struct
+from collections import Counter
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -47,13 +48,18 @@ from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFold
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage, UnsupportedVersion
+from walrusmq.protocol.layout import build, layout, parse
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 LONG_COMMAND_BYTES = 1 << 12
 """Decoding a command of this size takes about a millisecond."""
 MANY_PARTITIONS = 1000
 """Encoding this many partitions takes about a millisecond."""
+START_COMMANDS = (RegisterNode, SetFeatureLevel, SetProfile)
+MAX_INTERPRETED_USES = 6
+"""A start needs these commands only a few times. Interpreting their layouts is then quicker than compiling codecs."""
 
+_uses: Counter[type] = Counter()
 _PREFIX = struct.Struct(">hh")
 
 
@@ -137,9 +143,20 @@ def encode_command_in_steps(command: Command, feature_level: int) -> Steps[bytes
     parts = [_PREFIX.pack(kind.number, version)]
     if isinstance(command, CreateTopic | CreatePartitions) and len(command.partitions) > MANY_PARTITIONS:
         yield from codec(kind.command, version).encode_in_steps(command, parts)
+    elif _count_rare_use(kind.command):
+        parts.append(build(layout(kind.command, version), command))
     else:
         codec(kind.command, version).encode_parts(command, parts)
     return b"".join(parts)
+
+
+def _count_rare_use(command_class: type) -> bool:
+    """Count one of the first uses of a start command. Returns False for any other use."""
+    if command_class not in START_COMMANDS or _uses[command_class] >= MAX_INTERPRETED_USES:
+        return False
+
+    _uses[command_class] += 1
+    return True
 
 
 def is_long(payload: bytes) -> bool:
@@ -166,10 +183,13 @@ def decode_command_in_steps(payload: bytes, feature_level: int = FEATURE_LEVEL) 
         raise UnreadableCommand(f"there is no {name} of version {version} at feature level {feature_level}")
 
     try:
-        if len(payload) < LONG_COMMAND_BYTES:
-            command, end = codec(kind.command, version).decode(payload, _PREFIX.size)
-        else:
+        if len(payload) >= LONG_COMMAND_BYTES:
             command, end = yield from codec(kind.command, version).decode_in_steps(payload, _PREFIX.size)
+        elif _count_rare_use(kind.command):
+            command, end = parse(layout(kind.command, version), payload[_PREFIX.size :])
+            end += _PREFIX.size
+        else:
+            command, end = codec(kind.command, version).decode(payload, _PREFIX.size)
     except MalformedMessage as error:
         raise UnreadableCommand(f"a {name} command is malformed: {error}") from error
     if end != len(payload):

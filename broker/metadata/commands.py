@@ -363,6 +363,8 @@ class SetFeatureLevel:
     """From here on commands of this level may be proposed."""
 
     level: int = field(Int16, "0+")
+    profile: NodeProfile | None = field(NodeProfile, "0+", nullable="0+", tag=0, default=None)
+    """The profile of the only member, which saves a first start one sync. Ignored if there are several members."""
 
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")

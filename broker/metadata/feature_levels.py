@@ -19,8 +19,10 @@ from walrusmq.broker.metadata.commands import (
     UnregisterNode,
 )
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.features import Feature
 from walrusmq.runtime.tasks import end_task
 
 logger = logging.getLogger("walrusmq.metadata")
@@ -67,9 +69,9 @@ class FeatureLevels:
         self._proposer = proposer
         self._raising: asyncio.Task[None] | None = None
 
-    async def start(self) -> None:
+    async def start(self, profile: NodeProfile) -> None:
         """Raise the level now if that is possible, and from now on whenever a node registers or leaves."""
-        await self._raise()
+        await self._raise(profile if len(self._image.nodes) == 1 else None)
         self._image.subscribe(self._follow)
         self._raise_soon()
 
@@ -96,10 +98,13 @@ class FeatureLevels:
             await asyncio.sleep(RETRY_S)  # Give a node that has just registered the time to raise the level itself.
             await self._raise()
 
-    async def _raise(self) -> None:
+    async def _raise(self, profile: NodeProfile | None = None) -> None:
         if (level := self._wanted) is None:
             return
+        if level < Feature.CLUSTER_SETTINGS.level:
+            profile = None
+
         try:
-            await self._proposer.propose(SetFeatureLevel(level=level))
+            await self._proposer.propose(SetFeatureLevel(level=level, profile=profile))
         except KafkaError as error:
             logger.warning("the feature level can't be raised to %d yet: %s", level, error)

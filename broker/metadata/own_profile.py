@@ -6,6 +6,7 @@ Nodes of different versions compare capabilities and protections by their names,
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cache
 from importlib.util import find_spec
 
 from walrusmq.broker.metadata.capabilities import CODECS_EXTRA, SCHEMAS_EXTRA
@@ -99,6 +100,7 @@ def _mechanisms(settings: Settings) -> tuple[str, ...]:
     return mechanisms_in(settings.value_at_start(MECHANISMS)) if settings.has_logins else ()
 
 
+@cache
 def _is_installed(package: str) -> bool:
     try:
         return find_spec(package) is not None
