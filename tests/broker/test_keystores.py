@@ -2,8 +2,8 @@
 
 import re
 import shutil
-import ssl
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -16,6 +16,7 @@ from walrusmq.cli.connecting.client_properties import read_client_properties
 from walrusmq.cli.connecting.credentials import tls_context_of
 from walrusmq.client import Admin
 from walrusmq.kafka_images.settings import protection
+from walrusmq.runtime.tls import credentials
 from walrusmq.runtime.tls.credentials import BadCredentials, TlsOptions, load, own_refusal, with_present_cas
 
 FROM_FILES = {
@@ -81,19 +82,16 @@ def test_only_the_cas_that_a_truststore_has_now_are_trusted(made, tmp_path):
     assert not admits(with_present_cas(options, loaded), alice)
 
 
-def test_openssl_gets_the_key_encrypted_in_a_file_that_is_gone_afterwards(monkeypatch):
-    passed = {}
-    original = ssl.SSLContext.load_cert_chain
+def test_a_keystores_key_goes_through_no_file(monkeypatch):
+    monkeypatch.setattr(credentials, "IN_MEMORY", "missing")
+    monkeypatch.setattr(tempfile, "tempdir", "missing")
+    assert load(TlsOptions("keys.jks", key_password="sesame")).own_certificate
 
-    def watched(context, path, **options):
-        passed[Path(path)] = Path(path).read_text()
-        original(context, path, **options)
 
-    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", watched)
-    load(TlsOptions("keys.jks", key_password="sesame"))
-
-    assert {text.splitlines()[0] for text in passed.values()} == {"-----BEGIN ENCRYPTED PRIVATE KEY-----"}
-    assert not any(path.exists() for path in passed)
+def test_a_system_without_paths_for_pipes_refuses_a_keystore(monkeypatch):
+    monkeypatch.setattr(credentials, "DESCRIPTORS", "missing")
+    with pytest.raises(BadCredentials, match="openssl pkcs12"):
+        load(TlsOptions("keys.jks", key_password="sesame"))
 
 
 @pytest.mark.parametrize(

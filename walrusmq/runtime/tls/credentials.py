@@ -24,6 +24,8 @@ from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 MAX_FILE_BYTES = 1 << 20
 #: A folder in memory, so a key that is written here never reaches a disk. It is writable even in a read-only container.
 IN_MEMORY = "/dev/shm"
+#: Where each open file descriptor has a path. Windows has no such folder.
+DESCRIPTORS = "/dev/fd"
 
 CERTIFICATE = "ssl.certificate.location"
 KEY = "ssl.key.location"
@@ -77,6 +79,7 @@ class _Identity:
 
     pem: bytes
     password: str | None
+    is_from_keystore: bool = False
 
 
 class Loaded(NamedTuple):
@@ -256,7 +259,8 @@ def _identity(options: TlsOptions, contents: dict[str, bytes]) -> _Identity | No
     with _opening_store(CERTIFICATE, options.certificate):
         from walrusmq.runtime.tls.keystores import key_and_chain
 
-        return _Identity(key_and_chain(contents[CERTIFICATE], options.key_password, password), password)
+        pem = key_and_chain(contents[CERTIFICATE], options.key_password, password)
+    return _Identity(pem, password, is_from_keystore=True)
 
 
 def _trusted(path: str, content: bytes, password: str | None) -> dict[bytes, Certificate]:
@@ -278,8 +282,33 @@ def _opening_store(name: str, path: str) -> Iterator[None]:
         raise BadCredentials(f"{path} (setting {name}) {error}") from None
 
 
-def _load_identity(context: ssl.SSLContext, identity: _Identity) -> None:
-    """OpenSSL only reads keys from files, and on Windows only from closed ones."""
+def _load_from_pipes(context: ssl.SSLContext, identity: _Identity) -> None:
+    """Python passes keys to OpenSSL only by their path, and a keystore's key must never reach a disk."""
+    with _pipe_with(identity.pem) as chain, _pipe_with(identity.pem) as key:
+        context.load_cert_chain(chain, key, identity.password)
+
+
+@contextlib.contextmanager
+def _pipe_with(content: bytes) -> Iterator[str]:
+    """Yield a path from which the content can be read once. Raises BadCredentials."""
+    advice = "convert it to PEM with `openssl pkcs12 -in KEYSTORE -out node.pem`"
+    reading, writing = os.pipe()
+    path = f"{DESCRIPTORS}/{reading}"
+
+    with open(reading, "rb"), open(writing, "wb", buffering=0) as pipe:
+        if not os.path.exists(path):
+            raise BadCredentials(f"this system can't open the keystore of {CERTIFICATE} in memory: {advice}")
+
+        os.set_blocking(writing, False)
+        if pipe.write(content) != len(content):
+            raise BadCredentials(f"the keystore of {CERTIFICATE} has too long a chain: {advice}")
+
+        pipe.close()
+        yield path
+
+
+def _load_from_copy(context: ssl.SSLContext, identity: _Identity) -> None:
+    """Load what the user's PEM files held before they broke. On Windows, OpenSSL reads only closed files."""
     try:
         with tempfile.TemporaryDirectory(dir=IN_MEMORY if os.access(IN_MEMORY, os.W_OK) else None) as folder:
             with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
@@ -400,8 +429,10 @@ def _context(
         return options.key_password.encode(errors="surrogateescape")
 
     try:
-        if identity is not None:
-            _load_identity(context, identity)
+        if identity is not None and identity.is_from_keystore:
+            _load_from_pipes(context, identity)
+        elif identity is not None:
+            _load_from_copy(context, identity)
         else:
             shared_files.when_free(
                 options.certificate, lambda: context.load_cert_chain(options.certificate, options.key, password)
