@@ -1,6 +1,7 @@
 """A cell is read by its field's type, or refused if it could mean two things."""
 
 import json
+from datetime import UTC
 from zoneinfo import ZoneInfo, available_timezones
 
 import pytest
@@ -54,6 +55,10 @@ def test_a_cell_is_read_by_its_type(kind, cell, value):
         (DATE, "01/02/2020", {"date_formats": ["%d/%m/%Y"]}, "2020-02-01"),
         (DATE, "2020", {"date_formats": ["%Y"]}, "2020-01-01"),
         (DATE, "44013", {"date_formats": ["excel"]}, "2020-07-01"),
+        ("long", "1.23456789012346e+17", {"decimal": "."}, 123456789012346000),
+        (TIME, "09.30", {"date_formats": ["%H.%M"]}, "09:30:00"),
+        (TIME, "12:30.5", {"date_formats": ["%M:%S.%f"]}, "00:12:30.500"),
+        (STAMP, "2020-07-01 09.30Z", {"date_formats": ["%Y-%m-%d %H.%M%z"]}, "2020-07-01T09:30:00Z"),
         (TIME, "0930", {"date_formats": ["%H%M"]}, "09:30:00"),
         (STAMP, "1593561600", {"date_formats": ["%s"]}, "2020-07-01T00:00:00Z"),
         (STAMP, "202007010000", {"date_formats": ["raw"]}, "1976-05-27T01:03:30Z"),
@@ -74,6 +79,7 @@ def test_a_cell_with_two_meanings_is_refused_until_an_option_chooses(kind, cell,
         ("double", "1e999"),
         ("boolean", "2"),
         (DATE, "20200231"),
+        (TIME, "09:00-10:00"),
         (DATE, "2020-07-01 09:30"),
     ],
 )
@@ -91,3 +97,22 @@ def test_a_time_is_refused_while_the_clocks_change():
     for cell in ("2020-03-29 02:30", "2020-10-25 02:30"):
         with pytest.raises(ValueError, match="clocks change"):
             stored(STAMP, cell, zone=paris)
+
+
+@pytest.mark.parametrize(("cell", "formats"), [("01/02/2020", ["%d/%m/%Y", "%m/%d/%Y"]), ("18444", ["raw", "excel"])])
+def test_a_cell_that_two_given_formats_read_differently_is_refused(cell, formats):
+    with pytest.raises(ValueError, match="fits both"):
+        stored(DATE, cell, date_formats=formats)
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "formats"),
+    [
+        (DATE, "20200701", ["raw"]),
+        (DATE, "44013", ["raw", "excel"]),
+        (STAMP, "44013", ["%s", "excel"]),
+        (STAMP, "1593561600", ["excel", "%s"]),
+    ],
+)
+def test_a_format_for_another_column_does_not_misread_a_cell(kind, cell, formats):
+    assert str(stored(kind, cell, date_formats=formats, zone=UTC)).startswith("2020-07-01")

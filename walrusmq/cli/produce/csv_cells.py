@@ -35,11 +35,13 @@ _TEXT = FieldForm(FieldKind.TEXT, is_nullable=False)
 _NUMBER = re.compile(r"[-+]?(?:[0-9]{1,1000}+\.?[0-9]{0,1000}+|\.[0-9]{1,1000}+)(?:[eE][-+]?[0-9]{1,3})?")
 _WHOLE = re.compile(r"(-?[0-9]{1,20})(?:\.0)?")
 _THOUSANDS = re.compile(r"[-+]?[1-9][0-9]{0,2}\.000")
-#: A spreadsheet saves a long number with only its first digits.
-_ROUNDED = re.compile(r"-?[0-9]\.[0-9]{1,5}E\+1[1-9]")
+#: Spreadsheets, R and pandas save a long number with only its first digits.
+_ROUNDED = re.compile(r"-?[0-9]\.(?:[0-9]{1,5}E\+0?1[1-9]|[0-9]{12,14}[eE]\+0?1[5-9]|[0-9]{15,16}e\+1[6-9])")
 _BASIC_DATE = re.compile(r"[12][0-9]{3}(?:0[1-9]|1[0-2])[0-3][0-9](?:[0-9]{4}|[0-9]{6})?")
 _YEAR_FIRST = re.compile(r"\A([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})(?=\Z|[ T])")
 _ISO_START = re.compile(r"[0-9]{4}-?[0-9W]{2,3}-?[0-9]{1,2}(?:\Z|[ T])")
+#: Python takes any fraction for one of a second, so it would read 09.30 as 09:00:00.3.
+_FRACTION_WITHOUT_SECONDS = re.compile(r"[ T][0-9]{2}(?::?[0-9]{2})?[.,]")
 _SHORT_HOUR = re.compile(r"(?<![^ T])(?=[0-9]:)")
 _RFC_3339 = re.compile(r"[0-9-]{10}T[0-9:]{8}(?:\.[0-9]{1,9})?(?:Z|[-+][0-9]{2}:[0-9]{2})")
 
@@ -121,10 +123,11 @@ class CellReader:
 
     def _moment(self, text: str, form: FieldForm) -> int | str:
         """A number in the field's own unit, or text in ISO 8601."""
-        moment = self._in_given_format(text)
+        moment = self._in_given_format(text, form)
         if moment is None and (whole := _WHOLE.fullmatch(text)):
             text = whole[1]
-            if RAW in self._date_formats or _is_plainly_raw(text, form):
+            is_date = FieldKind.DATE in form.kinds and _BASIC_DATE.fullmatch(text)  # no day has so high a number
+            if (RAW in self._date_formats and not is_date) or _is_plainly_raw(text, form):
                 return int(text)
             if len(text) != len("20300131") or not _BASIC_DATE.fullmatch(text):
                 raise ValueError(
@@ -143,19 +146,27 @@ class CellReader:
         if FieldKind.LOCAL_TIMESTAMP in form.kinds:
             return moment.isoformat()
         if FieldKind.TIME in form.kinds:
+            if is_iso and moment.utcoffset():
+                raise ValueError("has a time zone or a second time: to drop a zone, add a --date-format with %z")
             return moment.time().isoformat()
         raise ValueError("has a time of day, but the field takes only a date")
 
-    def _in_given_format(self, text: str) -> datetime | None:
+    def _in_given_format(self, text: str, form: FieldForm) -> datetime | None:
+        """The formats apply to all columns, so several may fit. Raises ValueError if they disagree."""
+        fitting: dict[datetime, str] = {}
         for pattern in self._date_formats:
             with suppress(ValueError, OverflowError, OSError):  # another column may have this format
-                if pattern == SECONDS:
-                    return datetime.fromtimestamp(float(text), UTC)
-                if pattern == EXCEL:
-                    return EXCEL_EPOCH + timedelta(seconds=round(float(text) * 86_400))
-                if pattern != RAW:
-                    return datetime.strptime(text, pattern)
-        return None
+                fitting[_in_format(text, pattern)] = pattern
+
+        patterns = list(fitting.values())
+        if len(patterns) > 1 and SECONDS in patterns and int(float(text)) not in USUAL_SECONDS:
+            patterns.remove(SECONDS)
+        if RAW in self._date_formats and (whole := _WHOLE.fullmatch(text)) and _is_plainly_raw(whole[1], form):
+            patterns.append(RAW)
+
+        if len(patterns) > 1:
+            raise ValueError(f"fits both {shown(patterns[0])} and {shown(patterns[1])}: give only one as --date-format")
+        return next((moment for moment, pattern in fitting.items() if pattern in patterns), None)
 
     def _with_zone(self, moment: datetime) -> datetime:
         if moment.tzinfo is not None:
@@ -169,6 +180,16 @@ class CellReader:
                 f"is skipped or repeated when the clocks change: give an offset, as in --time-zone {placed:%z}"
             )
         return placed
+
+
+def _in_format(text: str, pattern: str) -> datetime:
+    if pattern == RAW:
+        raise ValueError("only the field knows its unit")
+    if pattern == SECONDS:
+        return datetime.fromtimestamp(float(text), UTC)
+    if pattern == EXCEL:
+        return EXCEL_EPOCH + timedelta(seconds=round(float(text) * 86_400))
+    return datetime.strptime(text, pattern)
 
 
 def _is_plainly_raw(digits: str, form: FieldForm) -> bool:
@@ -187,7 +208,7 @@ def _in_iso_format(text: str) -> datetime:
     """Read a date that begins with its year. Countries differ in the order of the others."""
     text = _YEAR_FIRST.sub(lambda date: f"{date[1]}-{date[2]:0>2}-{date[3]:0>2}", text.upper())
     text = _SHORT_HOUR.sub("0", text).replace(" UTC", "Z")
-    if _ISO_START.match(text):
+    if _ISO_START.match(text) and not _FRACTION_WITHOUT_SECONDS.search(text):
         with suppress(ValueError):
             return datetime.fromisoformat(text)
     raise ValueError("isn't a date or time like 2030-01-31 09:30: add --date-format, such as %d/%m/%Y or %m/%d/%Y")
