@@ -60,6 +60,13 @@ def test_one_topic_that_may_not_be_purged_stops_all(run, config):
     assert run("consume t") == run("consume kept") == "tea\n"
 
 
+def test_the_advice_for_a_compacted_topic_lets_no_retention_delete_it(run):
+    run("topics create table -c cleanup.policy=compact -c retention.bytes=1")
+    advice = run("topics purge table -y", code=1)
+    assert "retention.ms=-1" in advice
+    assert "retention.bytes=-1" in advice
+
+
 def test_a_terminal_gets_details_with_as_many_requests_for_more_topics(run, monkeypatch):
     run("produce a tea milk")
     assert run("topics list") == "TOPIC  PARTITIONS\na      1\n"

@@ -61,7 +61,8 @@ async def _refuse_kept_topic(admin: Admin, name: str) -> None:
     elif is_protected(configs):
         problem = f"{name} is protected: set its {PROTECTION} to false first"
     elif configs.get(POLICY, "").strip() == "compact":
-        allow = command("topics alter", name, "--config", f"{POLICY}=compact,delete", "--config", "retention.ms=-1")
+        no_limits = ("--config", "retention.ms=-1", "--config", "retention.bytes=-1")
+        allow = command("topics alter", name, "--config", f"{POLICY}=compact,delete", *no_limits)
         problem = f"only compaction may remove records from {name}: to allow a purge, run {allow}"
     else:
         return
