@@ -12,6 +12,7 @@ from support.waiting import eventually, until
 
 from walrusmq import blocking
 from walrusmq.client import Admin, Closed, Consumer, Producer, Record, TopicPartition
+from walrusmq.client.consumer.dispatcher import Dispatcher
 from walrusmq.client.errors import WrongHandler
 
 
@@ -242,3 +243,25 @@ def test_threads_that_were_waited_for_count_as_handled(bootstrap, topic, way, ca
 
     with blocking.Admin(bootstrap) as admin:
         assert admin.group_offsets(topic) == {(topic, 0): 2 if way == "an error" else 3}
+
+
+async def test_two_calls_on_one_consumer_rest_while_there_are_no_records(bootstrap, topic, monkeypatch):
+    await fill_keyed(bootstrap, topic, 4, keys=4)
+    handled = []
+    turns = []
+    take_turn = Dispatcher._take_turn
+    monkeypatch.setattr(Dispatcher, "_take_turn", lambda self: turns.append(self) or take_turn(self))
+
+    async def handle(record):
+        handled.append(record)
+
+    async with Consumer(bootstrap, topic) as consumer:
+        calls = asyncio.gather(consumer.process(handle), consumer.process(handle))
+        await until(lambda: len(handled) == 4)
+        turns.clear()
+        for _ in range(2000):
+            await asyncio.sleep(0)
+
+        consumer.stop_processing()
+        await calls
+    assert len(turns) < 200

@@ -235,6 +235,7 @@ class Dispatcher:
         """Begin an attempt in the next partition, if it has a job that may begin. Raises a ClientError."""
         position = next(iter(self._turns))
         window = self._windows.get(position.where)
+        is_new = window is None
         if window is None:
             window = self._windows[position.where] = Window(position, self._count_bytes)
         window.follow(position)
@@ -245,6 +246,8 @@ class Dispatcher:
             has_more = self._read_until_ready(window)
 
         if not has_more:
+            if window.is_empty and not is_new:  # without a change, two dispatchers would keep waking each other
+                self._fetcher.recheck(position)
             self._leave_line(window)
             return None
 
@@ -256,7 +259,6 @@ class Dispatcher:
         position = window.position
         if window.is_empty:
             del self._windows[position.where]
-            self._fetcher.recheck(position)
         del self._turns[position]
 
     def _may_fill_gap(self, window: Window) -> bool:
