@@ -13,7 +13,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm_if_attended, json_option, show_result, tell
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings.cluster import UP, replicas_warning
 from walrusmq.findings.placement import removal_warning
@@ -29,6 +29,8 @@ RETRY_S = 1.0
 """How often to ask for the progress of a removal."""
 VERSION = 0
 DELETING_SETTINGS = ("log.retention.ms", "log.retention.bytes", "log.cleanup.policy")
+ANSWER_S = 30
+"""How long a removal waits for an answer. Under ``docker exec -it`` or ``ssh -t``, a script looks like a person."""
 SET_EXAMPLES = """
     walrusmq node set slow.request.ms 100
     walrusmq node set log.retention.ms 7d
@@ -142,7 +144,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
     "--lose-records", is_flag=True, help="Remove a dead node even if it has the only replica of some records."
 )
 @click.option(
-    "--yes", "--force", "yes", is_flag=True, help="Don't ask if topics would lose replicas. Scripts aren't asked."
+    "--yes", "--force", "yes", is_flag=True, help="Don't ask if topics would lose replicas. Silence means yes."
 )
 @json_option
 @destructive_bootstrap_option
@@ -192,7 +194,7 @@ def recover(
 
 
 def _was_typed() -> bool:
-    """Whether a person has started this command on a terminal.
+    """Whether a person may have started this command on a terminal.
 
     A script inherits its user's terminal too. But only a typed command leads the terminal's foreground process group.
     """
@@ -220,7 +222,7 @@ async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json
     if caution := replicas_warning(nodes[node_id], cluster):
         tell(f"warning: {caution}", err=True)
         if may_ask:
-            confirm(f"Remove node {node_id} anyway?")
+            confirm_if_attended(f"Remove node {node_id} anyway?", ANSWER_S)
 
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
     reported = ""

@@ -22,6 +22,7 @@ from walrusmq.findings.wording import some_of
 from walrusmq.runtime.shell_commands import Word, aim
 
 HELP_COLUMNS = 100
+MAX_ANSWER_BYTES = 1024
 ECHO_S = 1.0
 """A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
 CANCEL_AGAIN_S = 0.25
@@ -194,12 +195,36 @@ def confirm(question: str) -> None:
     if sys.stdin is None or not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
 
+    _name_cluster()
+    with at_stop_signals(interrupt):  # the prompt blocks the event loop
+        click.confirm(printable(question), abort=True, err=True)
+
+
+def confirm_if_attended(question: str, timeout_s: float) -> None:
+    """Like `confirm`, on a POSIX terminal. It returns if nobody answers in time, or if the input ends."""
+    import select
+
+    _name_cluster()
+    click.echo(
+        f"{printable(question)} Without an answer, it goes ahead in {timeout_s:g} s. [y/N]: ", nl=False, err=True
+    )
+    with at_stop_signals(interrupt):
+        try:
+            has_input, _, _ = select.select([sys.stdin], [], [], timeout_s)
+            answer = os.read(sys.stdin.fileno(), MAX_ANSWER_BYTES) if has_input else b""
+        except KeyboardInterrupt:
+            raise click.Abort from None
+
+    if not answer:
+        click.echo(err=True)
+    elif answer.strip().lower() not in (b"y", b"yes"):
+        raise click.Abort
+
+
+def _name_cluster() -> None:
     context = click.get_current_context(silent=True)
     if context is not None and TARGET in context.meta:
         tell(f"Cluster: {context.meta[TARGET]}", err=True)
-
-    with at_stop_signals(interrupt):  # the prompt blocks the event loop
-        click.confirm(printable(question), abort=True, err=True)
 
 
 def listed(things: Iterable[Any]) -> str:
