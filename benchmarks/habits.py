@@ -61,8 +61,9 @@ class _Sender:
 
     def __init__(self, target: Target, topic: str, settings: Mapping[str, Any]) -> None:
         self._topic = topic
-        self._errors: list[KafkaError] = []
-        reports = {"delivery.report.only.error": True, "on_delivery": lambda error, _: self._errors.append(error)}
+        errors: list[KafkaError] = []  # a callback that refers to `self` would keep the producer running
+        self._errors = errors
+        reports = {"delivery.report.only.error": True, "on_delivery": lambda error, _: errors.append(error)}
         self._producer = Producer({"bootstrap.servers": target.bootstrap, **reports, **settings})
         self.send(1)
 
