@@ -8,4 +8,5 @@
 - ``coordinators`` starts the coordinators of groups and transactions.
 - ``schema_registry`` starts the schema registry and its HTTP port.
 - ``draining`` moves the node's work to other nodes before a shutdown.
+- ``cluster_settings`` makes the node follow the values that its cluster has recorded.
 """

@@ -13,4 +13,5 @@
 - ``node_status`` collects the nodes' status, and ``applied_everywhere`` waits until they have applied a change.
   ``disk_reports`` tell the balancer what the disks hold.
 - ``multi_node`` assembles the parts that a one-node cluster doesn't need.
+- ``late_profile`` records a running node's settings once the feature level allows that.
 """

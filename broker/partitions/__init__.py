@@ -12,4 +12,5 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 
 Replication and repair are in `walrusmq.broker.replication` and `walrusmq.broker.repair`, which build on this package.
+- ``deletion_log`` says what retention has deleted, and why.
 """

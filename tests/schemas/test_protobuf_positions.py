@@ -49,8 +49,9 @@ def random_text(chance):
                 return f"oneof o{n} {{ {member('', depth)} {member('', depth)} }}"
         return member(label, depth)
 
+    # Some builds of protoc refuse messages inside a group that comes before the file's first message.
     base = f"message Base {{ {'extensions 1 to max;' * is_proto2} }}"
-    return f"{head} {chance.choice(['', 'package a.b;'])} {' '.join(statement(0) for _ in range(4))} {base}"
+    return f"{head} {chance.choice(['', 'package a.b;'])} {base} {' '.join(statement(0) for _ in range(4))}"
 
 
 def descriptor_positions(messages, scope="", path=()):

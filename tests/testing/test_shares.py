@@ -221,7 +221,7 @@ async def test_a_handler_that_hangs_or_awaits_something_cancelled_is_logged(
 ) -> None:
     send_each(walrus, "jobs", 0)
     monkeypatch.setattr(session, "RENEW_AT", 0)
-    monkeypatch.setattr(session, "LONG_HOLD_S", 0)
+    monkeypatch.setattr(session, "FIRST_WARNING_S", 0)
 
     async def handle(job: ShareRecord) -> None:
         if job.delivery_count == 1:

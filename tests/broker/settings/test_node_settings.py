@@ -39,6 +39,8 @@ OTHER_TEXTS = {
     "health.listen": "0.0.0.0:19099",
     "join.or.found": "true",
     "advertised.loopback.adapt": "false",
+    "previous.cluster.secret": "the secret of last year",
+    "allow.plaintext.nodes": "true",
     "lease.ms": "5000",
     "remote.storage.url": "s3://records/cluster",
     "remote.storage.endpoint": "http://127.0.0.1:8333",

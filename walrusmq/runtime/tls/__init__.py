@@ -2,6 +2,7 @@
 
 - A ``connection`` sits between a socket's transport and its protocol. ``handshakes`` accepts and opens them.
 - ``credentials`` loads the PEM files, and says what is wrong with them. ``certificate`` reads names and dates.
+- ``keystores`` reads PKCS #12.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+from walrusmq._extras import the_extra
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.shell_commands import backticked, quote
 from walrusmq.runtime.tls.certificate import Certificate, read_certificate
@@ -277,7 +278,9 @@ def _opening_store(name: str, path: str) -> Iterator[None]:
     try:
         yield
     except ImportError:
-        raise BadCredentials(f"{path} (setting {name}) is a PKCS #12 store: `pip install cryptography`") from None
+        raise BadCredentials(
+            f"{path} (setting {name}) is a PKCS #12 store, which needs {the_extra('certificates')}"
+        ) from None
     except ValueError as error:
         raise BadCredentials(f"{path} (setting {name}) {error}") from None
 
