@@ -29,6 +29,8 @@ class Program:
         self.machine = world.add_client_machine(name)
         self.chance = world.random(name)
         self.troubles = troubles
+        self.is_source = self.script.way == "source" and not world.programs
+        """Only the first program blocks. Its loop would run again if another's block outlasted its own."""
         self.once = {trouble: world.now_s + self.chance.uniform(0, 8) for trouble in ("hang", "freeze")}
 
         self.consumer = None
@@ -48,7 +50,7 @@ class Program:
 
     async def run(self):
         async with Producer(self.world.address) as self.producer:
-            if self.script.way == "source":
+            if self.is_source:
                 await self.read_source()
 
             with suppress(*[NotAcknowledged] * self.script.has("hang", "freeze")):
@@ -250,7 +252,7 @@ class Program:
         )
 
         self.unsent.append(delivery)
-        has_blocked_long = self.script.way == "source" and self.script.block_s >= 1
+        has_blocked_long = self.is_source and self.script.block_s >= 1
         if len(self.unsent) > (0 if has_blocked_long else MAX_UNSENT):
             is_sent = self.unsent.popleft().done()
             self.world.hold(is_sent or not self.world.is_troubled, rules.DUE_WORK, "the results don't leave")
