@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.controlled_shutdown import may_move, redirect_clients
+from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.disk_space import FULL_BYTES
@@ -184,6 +185,7 @@ class Drain:
 
     async def _leave(self) -> None:
         await self._mark_stopping()
+        await asyncio.sleep(STOPPING_TOGETHER_S)
         led_count = self._image.led_counts[self._node_id]
 
         # A rollover that was under way may have kept a partition here, or brought one. So repeat while that helps.

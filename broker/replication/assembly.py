@@ -31,7 +31,7 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
-from walrusmq.broker.replication.drops import Drops
+from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S, Drops
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followed_partitions import FollowedPartitions
 from walrusmq.broker.replication.followers import Followers
@@ -50,9 +50,6 @@ from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.replication")
-
-STOPPING_TOGETHER_S = 0.1
-"""How long a stopping follower is kept. If this node is told to stop too, the segment should keep its replicas."""
 
 
 class ReplicationServices:

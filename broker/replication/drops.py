@@ -24,6 +24,8 @@ from walrusmq.segments.segment import PartitionKey
 
 logger = logging.getLogger("walrusmq.replication")
 
+STOPPING_TOGETHER_S = 0.1
+"""How long a stopping node keeps its work. If the others are told to stop too, nothing should move."""
 MAX_DROPS = 500
 """The limit on the segments in one command, which each node applies in one go."""
 

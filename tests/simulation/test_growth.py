@@ -9,7 +9,14 @@ from simulation.test_brokers import process  # noqa: F401
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(0)]
 
 SEEDS = (0, 3, 17, 19, *range(20, 100))
-"""The first ones have caught these mistakes. Any change to the broker may shift that."""
+FIRST_SEEDS = {
+    "a move ignores the racks": 74,
+    "a plan ignores what nodes hold": 17,
+    "all moves cost the same": 3,
+    "open segments have no size": 0,
+    "leading takes space": 17,
+}
+"""These have caught the mistakes. Any change to the broker may shift that."""
 SAFETY = "broker.placement.safety:Safety"
 LOADS = "broker.placement.replica_loads"
 MISTAKES = {
@@ -46,15 +53,15 @@ def test_each_node_gets_its_share_in_all_racks_and_little_is_copied(process, see
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
 
 
-def catch(edits):
+def catch(edits, first_seed):
     with planted(edits):
-        return first_caught(SEEDS, None, GrowthWorld)
+        return first_caught((first_seed, *SEEDS), None, GrowthWorld)
 
 
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_planted_mistake_of_the_balancer_is_caught_by_the_expected_check(process, name):  # noqa: F811
     check, *edits = MISTAKES[name]
-    failure = process.submit(catch, edits).result()
+    failure = process.submit(catch, edits, FIRST_SEEDS[name]).result()
     assert failure is not None
     assert failure.check == check, failure
 

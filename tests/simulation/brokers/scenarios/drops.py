@@ -118,10 +118,10 @@ def the_leader_learns_of_a_drop_from_a_snapshot(scene: Scene) -> None:
 
 @scenario(**THREE)
 def all_nodes_are_told_to_leave_together(scene: Scene) -> None:
-    scene.produce()
-    for machine in scene.machines:
+    for machine in reversed(scene.machines):
         machine.leave(LONG_US)
+        scene.wait(30)
     scene.wait(100)
     expect(all(machine.node is None or machine.node.is_stopping for machine in scene.machines), "a node still waits")
     scene.until(lambda: all(machine.node is None for machine in scene.machines))
-    expect(not scene.statistics.drops_proposed, "a follower was dropped")
+    expect(not (scene.statistics.drops_proposed or scene.statistics.rollovers), "the segment has changed")
