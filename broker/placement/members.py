@@ -131,14 +131,14 @@ def wanted_change(
     The ``unproven`` nodes have recently started or failed. No rollover starts just to add one of them.
     """
     segment = partition.open
+    if image.is_stopping(segment.leader):
+        return None  # its hand-over chooses the next members
+
     needed = min_insync(image, partition, config)
     if segment.is_replicated and len(image.current_members(partition)) < len(segment.members):
         return Change(RolloverReason.REPLICA_LOST)
     if len(segment.members) < needed:
         return Change(RolloverReason.REPLICA_GAINED)
-
-    if image.is_stopping(segment.leader):
-        return None  # its hand-over chooses the next members
 
     passed_over = unproven - set(segment.members)
     if (change := _change_of_leader(image, partition, passed_over)) is not None:
