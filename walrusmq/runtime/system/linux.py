@@ -138,8 +138,8 @@ class Linux(Posix):
     def memory_limit_bytes(self) -> int | None:
         limits = []
         for path in _list_memory_limit_files():
-            with contextlib.suppress(OSError, ValueError):  # no such file, or it says "max"
-                limits.append(int(path.read_bytes()))
+            with contextlib.suppress(OSError, ValueError), open(path, "rb", buffering=0) as file:  # missing, or "max"
+                limits.append(int(file.read()))
         return min(limits, default=None)
 
     def keep_freed_memory(self) -> bool:
@@ -161,7 +161,7 @@ class Linux(Posix):
         ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process
 
 
-def _list_memory_limit_files() -> list[Path]:
+def _list_memory_limit_files() -> list[str]:
     """The files that may limit this process: in its own cgroup, as systemd's MemoryMax= does, and in those above it.
 
     A container usually sees its own cgroup as the root.
@@ -174,6 +174,8 @@ def _list_memory_limit_files() -> list[Path]:
 
     files = []
     for controller, name in MEMORY_LIMIT_FILES.items():
-        own = Path(groups[controller].lstrip("/"))
-        files += [Path(CGROUPS_FOLDER, controller, folder, name) for folder in (own, *own.parents)]
+        folder = os.path.join(CGROUPS_FOLDER, controller)
+        for part in groups[controller].rstrip("/").split("/"):
+            folder = os.path.join(folder, part)
+            files.append(os.path.join(folder, name))
     return files
