@@ -16,7 +16,7 @@ from benchmarks.throughput import TIMEOUT_S, Figure
 
 PARTITIONS = 6
 BULK_RECORDS = 300_000
-SINGLE_RECORDS = 1000
+SINGLE_RECORDS = 3000
 VALUES = [json.dumps({"id": n, "note": random.Random(n).randbytes(40).hex()}).encode() for n in range(1000)]
 
 

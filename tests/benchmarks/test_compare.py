@@ -120,7 +120,7 @@ def test_the_everyday_load_gives_the_figures_of_its_rows():
 def test_each_habit_gives_the_figure_of_its_row():
     with own_broker({}) as target:
         for load in HABITS:
-            assert load.measure(target, 0.2)[load.keys[0]] > 0
+            assert load.measure(target, 0.1)[load.keys[0]] > 0
 
 
 def test_the_readme_gets_an_everyday_load():
