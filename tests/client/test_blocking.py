@@ -190,8 +190,12 @@ SITUATIONS = {
 @pytest.mark.exits
 def test_a_call_works_or_gives_advice_and_no_record_is_lost(bootstrap: str, topic: str, situation: str) -> None:
     first, last, said, stored = SITUATIONS[situation]
+    with Admin(bootstrap) as admin:  # Kafka refuses a topic that it creates on demand at first, which the producer logs
+        admin.create_topic(topic)
+        admin.find_offsets(topic)
+
     words = [sys.executable, "-c", PROGRAM.format(first, last), bootstrap, topic]
     done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=True)
-    assert said in done.stdout + done.stderr if said else not done.stderr
+    assert said in done.stdout + done.stderr if said else not done.stderr, done.stderr
     with Consumer(bootstrap, topic) as consumer:
         assert len(list(consumer.read(until="end"))) == stored

@@ -8,7 +8,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from support.clients.own import fill
-from support.waiting import PROCESS_PATIENCE_S, until
+from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, until
 
 from walrusmq import blocking
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition
@@ -102,7 +102,7 @@ async def test_a_slow_handler_keeps_its_record_while_another_member_joins(
                 handled[record.value] += 1
 
     members = [asyncio.create_task(first()), asyncio.create_task(second())]
-    await until(lambda: second_has_joined.is_set() and len(handled) == 40)
+    await until(lambda: second_has_joined.is_set() and len(handled) == 40, PATIENCE_S + slow_s)
     for member in members:
         member.cancel()
     outcomes = await asyncio.gather(*members, return_exceptions=True)

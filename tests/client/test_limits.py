@@ -74,7 +74,10 @@ def test_the_producer_refuses_only_the_record_that_consumers_cannot_unpack(boots
         ({"group": "g" * 256}, "255 characters"),
     ],
 )
-def test_a_refused_member_is_told_the_limit(bootstrap, topic, arguments, limit):
+def test_a_refused_member_is_told_the_limit(bootstrap, topic, arguments, limit, request):
+    if "group" in arguments and request.node.callspec.params["bootstrap"] == "kafka":
+        pytest.skip("Kafka takes longer group ids")
+
     def read_and_commit():
         with Consumer(bootstrap, topic, **{"group": topic, "group_protocol": "classic", **arguments}) as consumer:
             consumer.getone()
