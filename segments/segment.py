@@ -110,13 +110,13 @@ class OpenSegment:
     leader_epoch: int
     first_offset: int
     members: tuple[int, ...]
-    """The segment's replicas, with the leader first. A follower can be dropped, but none is ever added."""
+    """The segment's replicas, with the leader first. While it is written, they can only become fewer."""
     is_synced: bool = False
     """Whether the members of a replicated segment sync before they acknowledge."""
     transactions: tuple[OpenTransaction, ...] = ()
     """The transactions that are open at the segment's first offset, the oldest first."""
     dropped_members: tuple[int, ...] = ()
-    """Former followers. Each may have a prefix of the log, but has no say in where the segment ends."""
+    """Former followers. Each may have a prefix of the log, which counts only once all members have been removed."""
 
     @property
     def is_replicated(self) -> bool:

@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.capabilities import release_capable_nodes
 from walrusmq.broker.metadata.cluster_values import next_values, statements_of
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
-from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
+from walrusmq.broker.metadata.image_parts import DISTRUSTED, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
 from walrusmq.broker.metadata.tails import cut_to_tails, stored_of
@@ -151,6 +151,9 @@ def _without(
     changed = replace(partition, sealed=sealed)
     assigned = [other for other in partition.assigned if other != node_id]
     members = [member for member in partition.open.members if member != node_id and member in image.nodes]
+    if not members and not stored_of(partition.tails, partition.open.id):
+        members = _readmit_dropped(image, changed)
+
     if not members:
         leader = next((other for other in assigned if image.is_live(other)), None)
         members = [next(heirs) if leader is None else leader]
@@ -165,6 +168,18 @@ def _without(
 
     changed.assigned = image.intern(assigned or members[:1])
     return changed
+
+
+def _readmit_dropped(image: ImageState, partition: PartitionImage) -> list[int]:
+    """Make the dropped followers members of a segment that has lost all others, and return them.
+
+    They are distrusted, so the failover keeps their longest prefix, and continues after a gap in the offsets.
+    """
+    lost = partition.open
+    followers = [node_id for node_id in lost.dropped_members if node_id in image.nodes]
+    partition.open = replace(lost, members=image.intern([*lost.members, *followers]), dropped_members=())
+    partition.member_incarnations = image.intern([*partition.member_incarnations, *[DISTRUSTED] * len(followers)])
+    return followers
 
 
 def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, leader: int) -> OpenSegment:

@@ -18,7 +18,7 @@ from support.wire.reading import only_partition
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.lost_majority import NotRecoverable, StoppedMember
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.metadata.commands import CreateTopic, Drop, DropFollowers, NewPartition, RemoveNode
 from walrusmq.broker.node import Node
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -114,6 +114,48 @@ async def test_the_survivor_keeps_its_replicas(tmp_path: Path, members: tuple[in
         await nodes.has_members(1)
         assert await nodes.put(b"new") > 2, "the lost nodes may have gone further"
         assert list((await nodes.read()).values()) == [b"sealed", b"open", b"new"]
+
+
+async def test_a_survivor_that_had_left_keeps_what_it_had_followed(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, drain_on_stop_ms="1h") as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await nodes.put(b"followed")
+        await nodes[3].drain()
+        await until(lambda: nodes[3].image.topics_by_name["t"].partitions[0].open.members == (1, 2))
+        await nodes.pop(3).stop()
+        missed_offset = await nodes.put(b"missed")
+        await nodes.kill(1, 2)
+
+        with closing(StoppedMember(str(tmp_path / "3"), nodes.disks[3])) as member:
+            loss = member.without([1, 2])
+            member.recover(loss)
+        await nodes.start(3)
+        await nodes.has_members(3)
+
+        assert await nodes.put(b"new") > missed_offset
+        assert list((await nodes.read()).values()) == [b"followed", b"new"]
+        assert dict(loss.stranded) == {"t": 1}
+
+
+async def test_a_dropped_follower_saves_its_prefix_when_all_members_are_removed(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, 5, replica_rejoin_ms="1h") as nodes:
+        await until(lambda: all(voters(node) == set(EVERYBODY) for node in nodes.values()))
+        await nodes.create(4, 5, 3, retention_ms="-1")
+        await nodes.put(b"followed")
+        await nodes[4].partitions.replication()._member_changes.stop()  # no rollover brings a third replica
+        drop = Drop(topic_id=nodes[1].image.topics_by_name["t"].id, segment_id=1, followers=[3], min_members=2)
+        await nodes[4].proposer.propose(DropFollowers(drops=[drop]))
+        missed_offset = await nodes.put(b"missed")
+        await nodes.kill(4, 5)
+
+        await until(lambda: len(nodes[1].image.live_nodes) == 3)
+        for lost in (nodes[1].image.nodes[4], nodes[1].image.nodes[5]):
+            removal = RemoveNode(node_id=lost.id, incarnation=lost.incarnation, loses_records=True, heirs=[1])
+            await nodes[1].proposer.propose(removal)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
+
+        assert await nodes.put(b"new") > missed_offset
+        assert list((await nodes.read()).values()) == [b"followed", b"new"]
 
 
 async def test_an_impossible_or_unnecessary_recovery_is_refused(tmp_path: Path) -> None:
