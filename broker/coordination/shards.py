@@ -244,7 +244,7 @@ class Shards(Generic[S]):
             self._follow_leadership(_keeps_writes)
         elif change.affects_everything:  # the topic may have been created or deleted
             # Reload after any change of segment: the old segment may have been sealed with unacknowledged writes.
-            self._follow_leadership(lambda old, new: old == new)
+            self._follow_leadership(lambda old, new: (old.id, old.leader_epoch) == (new.id, new.leader_epoch))
 
     def _ownership_of(self, shard: S) -> _Ownership[S] | None:
         ownership = self._ownerships.get(shard.index)

@@ -12,6 +12,8 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker import node
 from walrusmq.broker.assembly import draining
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
+from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RemoveNode
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.segments.log.partition_folder import LOG
@@ -53,6 +55,22 @@ async def test_a_killed_follower_costs_no_rollover_and_later_copies_only_what_it
         await until(lambda: 3 in nodes.partition().sealed[0].holders)
         assert nodes.log_path(3).read_bytes() == nodes.log_path(1).read_bytes()
         assert min(positions) == prefix_bytes
+
+
+async def test_removing_a_dropped_node_makes_no_coordinator_load_again(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
+        first = nodes[1]
+        shards = first.services.groups().shards
+        partitions = [NewPartition(assigned=[1, 2, 3])]
+        create = CreateTopic(topic_id=bytes([1] * 16), name=OFFSETS_TOPIC, partitions=partitions, copies=3)
+        topic = await first.proposer.propose(create)
+        await until(lambda: shards.find("g") is not None)
+        shard = shards.find("g")
+
+        await nodes.kill(3)
+        await until(lambda: topic.partitions[0].open.dropped_members == (3,))
+        await first.proposer.propose(RemoveNode(node_id=3, incarnation=first.image.nodes[3].incarnation, heirs=[1]))
+        assert shards.find("g") is shard
 
 
 async def test_no_drop_goes_below_min_insync_replicas(tmp_path: Path) -> None:
