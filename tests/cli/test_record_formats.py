@@ -446,3 +446,16 @@ def test_a_protobuf_timestamp_gets_the_named_zone_and_keeps_its_nanoseconds(run)
         {"at": "2020-07-01T09:30:00.123456789Z", "ok": True},
         {"at": "2020-07-01T07:30:00Z", "ok": False},
     ]
+
+
+def test_an_index_column_that_the_schema_lacks_is_left_out_only_on_request(run) -> None:
+    Path("n.avsc").write_text('{"type": "record", "name": "N", "fields": [{"name": "n", "type": "int"}]}')
+    run("schemas register n.avsc --subject n")
+    Path("frame.csv").write_text(",n\n0,7\n")
+    produce = "produce sums -i frame.csv --schema n"
+
+    assert "--skip-column 'column_1'" in run(produce, code=1).err
+    assert "no column 'index' to skip" in run(f"{produce} --skip-column index", code=1).err
+    run(f"{produce} --skip-column column_1")
+
+    assert json.loads(run("consume sums").out) == {"n": 7}

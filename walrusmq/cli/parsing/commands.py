@@ -206,7 +206,7 @@ def confirm_if_attended(question: str, timeout_s: float) -> None:
 
     _name_cluster()
     click.echo(
-        f"{printable(question)} Without an answer, it goes ahead in {timeout_s:g} s. [y/N]: ", nl=False, err=True
+        f"{printable(question)} Without an answer, it goes ahead in {timeout_s:g} s. [y/n]: ", nl=False, err=True
     )
     with at_stop_signals(interrupt):
         try:

@@ -96,7 +96,7 @@ class CellReader:
         if kinds & MOMENTS:
             return self._moment(text, form)
         if kinds & NUMBERS and self._decimal is None and _NUMBER.fullmatch(text.replace(",", ".")):
-            raise ValueError("has a comma: if that is the decimal mark, add --decimal ,")
+            raise ValueError("has a comma: if that is the decimal mark, add --decimal ','")
         raise ValueError("isn't a number" if kinds & NUMBERS else "is neither true nor false")
 
     def _number(self, text: str, kinds: FieldKind) -> object:
@@ -116,9 +116,9 @@ class CellReader:
         if number != number.to_integral_value():
             raise ValueError("isn't a whole number")
         if self._decimal is None and _THOUSANDS.fullmatch(text):
-            raise ValueError(f"could be {int(number)} or {int(number) * 1000}: for the first, add --decimal .")
+            raise ValueError(f"could be {int(number)} or {int(number) * 1000}: for the first, add --decimal '.'")
         if self._decimal is None and _ROUNDED.fullmatch(text):
-            raise ValueError("looks rounded by a spreadsheet: if it is exact, add --decimal .")
+            raise ValueError("looks rounded by a spreadsheet: if it is exact, add --decimal '.'")
         return int(number)
 
     def _moment(self, text: str, form: FieldForm) -> int | str:

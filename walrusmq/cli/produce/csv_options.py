@@ -69,6 +69,7 @@ _OPTIONS = (
     click.option(
         "--skip-lines", "skipped_lines", multiple=True, callback=_lines, metavar="LINES", help="For CSV: such as 2,90-."
     ),
+    click.option("--skip-column", "skipped_columns", multiple=True, metavar="NAME", help="For CSV: leave it out."),
     click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells."),
     click.option("--ragged", "is_ragged", is_flag=True, default=None, help="For CSV: rows may differ in length."),
     click.option("--decimal", type=click.Choice((".", ",")), help="For CSV with --schema: the decimal mark."),

@@ -56,6 +56,7 @@ class Syntax(NamedTuple):
     encoding: str | None = None
     skipped_lines: tuple[range, ...] = ()
     is_ragged: bool | None = None
+    skipped_columns: tuple[str, ...] = ()
     decimal: str | None = None
     date_formats: tuple[str, ...] = ()
     zone: tzinfo | None = None
@@ -218,11 +219,26 @@ class RecordReader:
         if key is not None and not key.strip():
             raise BadRecord(f"has no key: its {self._syntax.key_field!r} is empty")
 
+        for name in self._syntax.skipped_columns:
+            if name not in row and not self._syntax.is_ragged:
+                raise BadRecord(f"has no column {name!r} to skip")
+        if self._syntax.skipped_columns:
+            row = {name: cell for name, cell in row.items() if name not in self._syntax.skipped_columns}
+
         try:
             value = json.dumps(row, ensure_ascii=False) if self._cells is None else write_exactly(self._cells.read(row))
         except ValueError as error:
             raise BadRecord(f"doesn't fit the schema: {error}") from None
-        return InputRecord(key, self._encoded(value.encode()))
+
+        try:
+            return InputRecord(key, self._encoded(value.encode()))
+        except BadRecord as error:
+            unknown = next((name for name in row if name not in (self._syntax.field_forms or row)), None)
+            if unknown is None:
+                raise
+            raise BadRecord(
+                f"{str(error).rstrip('.')}. To leave a column out, add --skip-column {unknown[:80]!r}"
+            ) from None
 
     def _key_in(self, fields: Mapping[str, str], kind: str) -> str:
         name = self._syntax.key_field or ""
