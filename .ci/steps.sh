@@ -98,7 +98,7 @@ install_test_environment() {
 # A test skips itself if its program is missing.
 install_conda_programs() {
   command -v weed >/dev/null || from_conda "$tools/seaweedfs" seaweedfs || true
-  # tests/client/test_loop_exits.py runs on each supported Python that it finds, so add the newest that can be had.
+  # tests/client/consumer/test_loop_exits.py runs on each supported Python that it finds, so add the newest that can be had.
   local version
   for version in 3.15 3.14; do
     if "python$version" -V >/dev/null 2>&1 || from_conda "$tools/python" "python=$version"; then break; fi

@@ -24,7 +24,7 @@ from walrusmq.broker.object_store import availability
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, ListedObject, open_bucket
 from walrusmq.broker.settings import Settings
 from walrusmq.client import Admin, Producer
-from walrusmq.runtime.files import Buffer
+from walrusmq.runtime.disk.files import Buffer
 
 TOPIC = "billed"
 MONTH_MINUTES = 30 * 24 * 60

@@ -31,8 +31,8 @@ from walrusmq.broker.restore.founding import write_metadata, write_open_segment
 from walrusmq.client.configs import alter_request
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import OsFiles
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.disk.files import OsFiles
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.segment import SealedSegment
 

@@ -30,7 +30,7 @@ from walrusmq import Admin, Consumer, Producer, ShareConsumer, TopicPartition, b
 from walrusmq.cli import main as run_command
 from walrusmq.client.network.connection import Connection
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
-from walrusmq.runtime.shell_commands import CLUSTER_COMMANDS
+from walrusmq.runtime.text.shell_commands import CLUSTER_COMMANDS
 from walrusmq.testing import Broker
 
 VALUE = bytes(range(65, 115)) * 2

@@ -14,4 +14,7 @@
   things go. ``settings`` loads the configuration, and ``data_folder`` locks and identifies the node's folder.
 
 Each package's ``__init__.py`` says what its files do. ``setting_names`` keeps an import of the first release working.
+
+All layers may use ``pacing``, the regular expressions of ``re2``, and the node's ``lifecycle``. Parts that may never be
+needed are imported and built ``on_demand``.
 """

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from walrusmq.consensus.reserve import NO_SPACE
 from walrusmq.consensus.transport.generated_secret import SECRET_NAME
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.saved_text import decode
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import UNFINISHED, read_file, write_durably
 from walrusmq.runtime.system import PLAIN, native, system
-from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
+from walrusmq.runtime.text.saved_text import decode
 from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps
 from walrusmq.segments.restarts.old_logs import add_empty_logs, mark_old_gaps
 from walrusmq.segments.stamps import STAMP_FILE

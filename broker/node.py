@@ -49,10 +49,10 @@ from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.messages.describe_cluster import PortSecurity
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.clock import Clock, SystemClock
-from walrusmq.runtime.files import Files, OsFiles
-from walrusmq.runtime.waits import DeadlineTimer
+from walrusmq.runtime.disk.files import Files, OsFiles
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.timing.clock import Clock, SystemClock
+from walrusmq.runtime.timing.waits import DeadlineTimer
 from walrusmq.segments.restarts.verdict import FolderVerdict
 
 if TYPE_CHECKING:

@@ -7,16 +7,16 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.lifecycle import Lifecycle
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
-from walrusmq.runtime.awake_clock import AwakeClock
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.disk_health import DiskHealth
-from walrusmq.runtime.lifecycle import Lifecycle
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.disk.disk_health import DiskHealth
+from walrusmq.runtime.timing.awake_clock import AwakeClock
+from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 
 class NodeParts(NamedTuple):

@@ -15,6 +15,7 @@ from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.partitions.batch_forwarder import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.deletion_log import DeletionLog
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
@@ -32,8 +33,7 @@ from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.on_demand import OnDemand
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
 from walrusmq.segments.store import SegmentStore

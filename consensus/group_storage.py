@@ -21,9 +21,9 @@ from walrusmq.consensus.reserve import Reserve
 from walrusmq.consensus.snapshot import SNAPSHOT_SUFFIX, SnapshotStore
 from walrusmq.consensus.storage import FILE_NAME, load_hard_state, save_hard_state
 from walrusmq.consensus.sync_mark import SyncMark
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.recovery_table import judge
-from walrusmq.runtime.whole_files import remove_unfinished
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.recovery_table import judge
+from walrusmq.runtime.disk.whole_files import remove_unfinished
 
 SET_ASIDE = "set-aside"
 FIRST_TERM = 1

@@ -18,8 +18,8 @@ from typing import NamedTuple
 from walrusmq.consensus.entry import KIND_NOOP, Entry
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, write_exactly
 
 FILE_NAME = "history"
 MAX_TERMS = 1024

@@ -28,9 +28,9 @@ from walrusmq.consensus.log_file import (
     file_name,
     first_indexes,
 )
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.recovery_table import judge
-from walrusmq.runtime.whole_files import create_durably, read_file, remove_if_present, write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.recovery_table import judge
+from walrusmq.runtime.disk.whole_files import create_durably, read_file, remove_if_present, write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 

@@ -50,8 +50,8 @@ from walrusmq.consensus.raft.types import NOBODY, Message, Role, Snapshot
 from walrusmq.consensus.raft.validation import fault_in
 from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
 

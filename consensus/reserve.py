@@ -16,8 +16,8 @@ from functools import partial
 from threading import Lock
 from typing import Any, TypeVar, cast
 
-from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.whole_files import write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 

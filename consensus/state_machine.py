@@ -14,7 +14,7 @@ from typing import Any
 from walrusmq.consensus.entry import KIND_COMMAND, Entry
 from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
 

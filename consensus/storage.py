@@ -8,8 +8,8 @@ import struct
 from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_file, write_durably
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_file, write_durably
 
 FILE_NAME = "hard_state"
 FORMAT_VERSION = 1

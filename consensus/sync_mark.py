@@ -12,8 +12,8 @@ from struct import Struct
 
 from walrusmq.consensus.raft.types import NOBODY, HardState
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 

@@ -24,7 +24,7 @@ from prometheus_client.registry import Collector
 
 from walrusmq.metrics.catalogue import Kind, Metric
 from walrusmq.metrics.counters import STARTED_AT_S, Distribution, LabelValues, Metrics, Value
-from walrusmq.runtime.process import peak_bytes_and_max_files
+from walrusmq.runtime.limits.process import peak_bytes_and_max_files
 
 END_OF_OPENMETRICS = b"# EOF\n"
 

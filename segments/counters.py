@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 MAX_RECENT_SYNCS = 256
 """How many syncs are buffered before the metrics are updated.

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Container
 from functools import partial
 
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.partition_folder import PartitionFolder, folder_name, parse_folder_name
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside

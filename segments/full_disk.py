@@ -11,8 +11,8 @@ from __future__ import annotations
 import errno
 import logging
 
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.disk.files import Files
 from walrusmq.segments.counters import StoreCounters
 
 logger = logging.getLogger("walrusmq.segments")

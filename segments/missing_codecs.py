@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from walrusmq.protocol.records.compression import CodecMissing
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from walrusmq.runtime.recovery_table import Verdict, judge
+from walrusmq.runtime.disk.recovery_table import Verdict, judge
 from walrusmq.segments.folders import PartitionFolders
 from walrusmq.segments.follower.follower_logs import StoredReplica
 from walrusmq.segments.follower.offers import Offers

@@ -6,8 +6,8 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from walrusmq.runtime.background import Background, BackgroundPool
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work.background import Background, BackgroundPool
+from walrusmq.runtime.work.work_queue import WorkQueue
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol
 
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.runtime.background import Background, BackgroundPool
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work.background import Background, BackgroundPool
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.full_disk import RefusedWrites
 from walrusmq.segments.lease import Lease

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from enum import Enum
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, opened, read_whole, write_durably, write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import UNFINISHED, opened, read_whole, write_durably, write_exactly
 
 STAMP_FILE = "stamp"
 STAMP_FILES = frozenset({STAMP_FILE, STAMP_FILE + UNFINISHED})

@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.folders import PartitionFolders

@@ -132,8 +132,8 @@ def no_stale_log_handlers() -> Iterator[None]:
 @pytest.fixture
 def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
     """Turn time slicing off, so that the machine's speed doesn't decide how much work one loop iteration does."""
-    monkeypatch.setattr("walrusmq.runtime.time_slicer.FIRST_S", math.inf)
-    monkeypatch.setattr("walrusmq.runtime.time_slicer.SLICE_S", math.inf)
+    monkeypatch.setattr("walrusmq.runtime.timing.time_slicer.FIRST_S", math.inf)
+    monkeypatch.setattr("walrusmq.runtime.timing.time_slicer.SLICE_S", math.inf)
 
 
 @pytest.fixture

@@ -20,6 +20,8 @@ MODULES = {
     "walrusmq.client.registry_values": "walrusmq.client.registry.serializers",
     "walrusmq.client.share_consumer": "walrusmq.client.share.consumer",
     "walrusmq.client.share_records": "walrusmq.client.share.records",
+    "walrusmq.runtime.clock": "walrusmq.runtime.timing.clock",
+    "walrusmq.runtime.files": "walrusmq.runtime.disk.files",
     "walrusmq.testing.aims": "walrusmq.testing.faults.aims",
     "walrusmq.testing.contents": "walrusmq.testing.state.contents",
     "walrusmq.testing.local_broker": "walrusmq.testing.nodes.local_broker",

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from walrusmq._extras import the_extra
-from walrusmq.runtime import shared_files
+from walrusmq.runtime.disk import shared_files
 
 if TYPE_CHECKING:
     from cryptography import x509

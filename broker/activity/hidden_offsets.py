@@ -17,8 +17,8 @@ from walrusmq.client.offsets.counting import MAX_COUNTED_OFFSETS
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_committed
 from walrusmq.segments.segment import Abort

@@ -21,8 +21,8 @@ from walrusmq.findings.applications import Lag
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 NUMERIC_CONFIGS = ("retention.ms", "retention.bytes", "segment.bytes")

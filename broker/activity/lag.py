@@ -18,7 +18,7 @@ from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.applications import Lag, behind
 from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.groups")
 

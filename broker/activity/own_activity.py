@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.consensus.transport.hello import Peer
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
 
 MAX_GROUPS = 1_000
 """The limit on groups in one response. Those that have been idle the longest are left out."""

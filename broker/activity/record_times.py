@@ -15,7 +15,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.sealed.local_segments import LocalSegment

@@ -9,6 +9,7 @@ from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.monitoring.node_metrics import new_metrics
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.listener import Listener
@@ -16,10 +17,9 @@ from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.broker.settings.value_types import AddressLimits
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.on_demand import OnDemand
-from walrusmq.runtime.process import room_for_buffers, room_for_connections
-from walrusmq.runtime.sockets import IPV6_LOOPBACK, IPV6_WILDCARD, is_wildcard, naming_setting
+from walrusmq.runtime.limits.process import room_for_buffers, room_for_connections
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import IPV6_LOOPBACK, IPV6_WILDCARD, is_wildcard, naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway

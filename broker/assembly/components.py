@@ -12,16 +12,16 @@ from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.cluster_view.view_state import ViewState
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.handlers.records.fetches import Fetches
+from walrusmq.broker.lifecycle import Lifecycle
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.node_metrics import new_metrics
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.refused_clients import RefusedClients
-from walrusmq.runtime.awake_clock import AwakeClock
-from walrusmq.runtime.disk_health import DiskHealth
-from walrusmq.runtime.lifecycle import Lifecycle
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.disk.disk_health import DiskHealth
+from walrusmq.runtime.timing.awake_clock import AwakeClock
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, TOPICS_FOLDER
 from walrusmq.segments.store import SegmentStore
 
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.security.authorizer import Authorizer
     from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.files import Files
-    from walrusmq.runtime.waits import Deadlines
+    from walrusmq.runtime.disk.files import Files
+    from walrusmq.runtime.timing.clock import Clock
+    from walrusmq.runtime.timing.waits import Deadlines
 
 
 def build_parts(settings: Settings, files: Files, clock: Clock) -> NodeParts:

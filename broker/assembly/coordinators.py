@@ -10,8 +10,8 @@ from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.producer_ids import ProducerIds, allocate_ids
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.protocol.errors import CoordinatorNotAvailable
-from walrusmq.runtime.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import TransactionPeers
-    from walrusmq.runtime.waits import Deadlines
+    from walrusmq.runtime.timing.waits import Deadlines
 
 
 class Coordinators:

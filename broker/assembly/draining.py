@@ -28,11 +28,11 @@ from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.partitions.controlled_shutdown import may_move, redirect_clients
 from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.disk_space import FULL_BYTES
-from walrusmq.runtime.log_budget import LogInterval
-from walrusmq.runtime.plurals import counted
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.disk.disk_space import FULL_BYTES
+from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
 

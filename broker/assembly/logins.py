@@ -25,8 +25,8 @@ from walrusmq.broker.settings.sources import quote_text
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import DuplicateResource, KafkaError
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime.files import keep_to_owner
-from walrusmq.runtime.saved_text import UnreadableText, read_password
+from walrusmq.runtime.disk.files import keep_to_owner
+from walrusmq.runtime.text.saved_text import UnreadableText, read_password
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.login_rules import LoginRules

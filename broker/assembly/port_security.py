@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.listeners import GATEWAY, LISTEN, client_ports
 from walrusmq.protocol.messages.describe_cluster import Exposure, PortSecurity
-from walrusmq.runtime.address import Address, HostPort, is_loopback
+from walrusmq.runtime.network.address import Address, HostPort, is_loopback
 
 logger = logging.getLogger("walrusmq.logins")
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import OwnRegistry
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.metrics.catalogue import REGISTRY_RESPONSES, REGISTRY_SIZE, REGISTRY_VERSIONS
 from walrusmq.protocol.errors import CoordinatorNotAvailable
-from walrusmq.runtime.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.registry.coordinator import Registry
     from walrusmq.broker.registry.port import RegistryPort
     from walrusmq.broker.registry.shard import RegistryShard
-    from walrusmq.runtime.address import Address
+    from walrusmq.runtime.network.address import Address
 
 
 class SchemaRegistry:

@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.partition_services import PartitionServices
-    from walrusmq.runtime.address import HostPort
-    from walrusmq.runtime.files import Files
+    from walrusmq.runtime.disk.files import Files
+    from walrusmq.runtime.network.address import HostPort
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.node")

@@ -18,7 +18,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import AppendRequest, Message, TimeoutNow, VoteRequest
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.describe_members import DescribeMembersRequest, DescribeMembersResponse
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.text.shell_commands import command
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -14,8 +14,8 @@ from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.waits import wake
+from walrusmq.runtime.timing.waits import wake
+from walrusmq.runtime.work.tasks import Tasks
 
 TIMEOUT_MS = 500
 """How long a client waits for a lagging node, which may be slow, or down but not yet declared dead."""

@@ -19,15 +19,15 @@ from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.metadata.commands import LostSegment
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks, ServingCallbacks
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.protocol.errors import error_for
-from walrusmq.runtime.address import Address, HostPort, is_loopback
-from walrusmq.runtime.background import import_missing
-from walrusmq.runtime.on_demand import OnDemand
-from walrusmq.runtime.sockets import bound_socket, naming_setting
-from walrusmq.runtime.tasks import shielded
+from walrusmq.runtime.network.address import Address, HostPort, is_loopback
+from walrusmq.runtime.network.sockets import bound_socket, naming_setting
+from walrusmq.runtime.work.background import import_missing
+from walrusmq.runtime.work.tasks import shielded
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode

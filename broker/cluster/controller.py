@@ -14,7 +14,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -20,8 +20,8 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

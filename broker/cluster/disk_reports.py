@@ -13,7 +13,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
-from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.segments.segment import PartitionKey
 
 logger = logging.getLogger("walrusmq.cluster")

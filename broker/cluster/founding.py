@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.tasks import Tasks, aligned_delay_s
+from walrusmq.runtime.work.tasks import Tasks, aligned_delay_s
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -20,10 +20,10 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.sockets import is_wildcard
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import is_wildcard
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -10,8 +10,8 @@ from walrusmq.broker.metadata.profiles import NodeProfile, SetProfile
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.log_budget import LogInterval
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.work.tasks import end_task
 
 logger = logging.getLogger("walrusmq.cluster")
 

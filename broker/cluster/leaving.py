@@ -17,9 +17,9 @@ from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.plurals import counted, some_of
-from walrusmq.runtime.tasks import Tasks, all_of
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.text.plurals import counted, some_of
+from walrusmq.runtime.timing.time_slicer import Steps, batches
+from walrusmq.runtime.work.tasks import Tasks, all_of
 
 logger = logging.getLogger("walrusmq.cluster")
 

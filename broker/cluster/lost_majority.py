@@ -37,7 +37,7 @@ from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.raft.configuration import Configuration, decode_configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.segments.rollover_reason import RolloverReason
 
 UNUSABLE = (

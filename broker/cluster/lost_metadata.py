@@ -20,8 +20,8 @@ from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.sync_mark import MARK_FILE
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.network.address import Address
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
 from walrusmq.segments.stamps import Stamp, read_stamp
 

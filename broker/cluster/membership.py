@@ -28,9 +28,9 @@ from walrusmq.consensus.transport.errors import NoCommonVersion, NotJoined, Secr
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
-from walrusmq.runtime.address import Address, HostPort
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.tasks import aligned_delay_s
+from walrusmq.runtime.network.address import Address, HostPort
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.work.tasks import aligned_delay_s
 
 logger = logging.getLogger("walrusmq.cluster")
 

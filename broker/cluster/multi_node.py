@@ -46,8 +46,8 @@ from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest,
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -31,9 +31,9 @@ from walrusmq.protocol.messages.internal.describe_node import (
     HeardNode,
     LedSegment,
 )
-from walrusmq.runtime.address import HostPort
-from walrusmq.runtime.disk_health import SLOW_SYNC_S
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.disk.disk_health import SLOW_SYNC_S
+from walrusmq.runtime.network.address import HostPort
+from walrusmq.runtime.work.tasks import SharedWork
 
 TIMEOUT_MS = 1_000
 """A node that takes longer to respond is listed without its own report."""

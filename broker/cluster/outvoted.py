@@ -22,9 +22,9 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.consensus.group_storage import GroupStorage
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.shell_commands import command
-from walrusmq.runtime.whole_files import read_whole, write_durably
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, write_durably
+from walrusmq.runtime.text.shell_commands import command
 from walrusmq.segments.log.set_aside import OUTVOTED, SET_ASIDE, path_aside
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, TOPICS_FOLDER
 from walrusmq.segments.segment import PartitionKey, SealedSegment, merged_over, place_of

@@ -35,8 +35,8 @@ from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, STREAM_KEY
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.relay import RelayRequest
-from walrusmq.runtime.address import Address, HostPort
-from walrusmq.runtime.sockets import farthest, is_wildcard, naming_setting, reachable
+from walrusmq.runtime.network.address import Address, HostPort
+from walrusmq.runtime.network.sockets import farthest, is_wildcard, naming_setting, reachable
 
 logger = logging.getLogger("walrusmq.cluster")
 

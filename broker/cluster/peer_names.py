@@ -20,12 +20,12 @@ from walrusmq.broker.settings.sources import IMAGE_VARIABLE, is_switched_on
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.consensus.transport.transport import Transport
-from walrusmq.runtime.address import MAX_HOST_LENGTH, Address, is_ip_address, is_loopback
-from walrusmq.runtime.files import OsFiles
-from walrusmq.runtime.resolver import is_dns_outage, look_up, resolve
-from walrusmq.runtime.saved_text import read_text
-from walrusmq.runtime.tasks import SharedWork, Tasks
-from walrusmq.runtime.whole_files import write_durably
+from walrusmq.runtime.disk.files import OsFiles
+from walrusmq.runtime.disk.whole_files import write_durably
+from walrusmq.runtime.network.address import MAX_HOST_LENGTH, Address, is_ip_address, is_loopback
+from walrusmq.runtime.network.resolver import is_dns_outage, look_up, resolve
+from walrusmq.runtime.text.saved_text import read_text
+from walrusmq.runtime.work.tasks import SharedWork, Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

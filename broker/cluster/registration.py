@@ -40,9 +40,9 @@ from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUnc
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.address import Address, HostPort, is_loopback
-from walrusmq.runtime.sockets import is_wildcard
-from walrusmq.runtime.waits import wake
+from walrusmq.runtime.network.address import Address, HostPort, is_loopback
+from walrusmq.runtime.network.sockets import is_wildcard
+from walrusmq.runtime.timing.waits import wake
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -21,7 +21,7 @@ from walrusmq.protocol.errors import ErrorCode, InvalidRequest, MalformedMessage
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, LAST_VERSION, RAFT_MESSAGES_KEY, RELAY_KEY, Purpose
 from walrusmq.protocol.messages.internal.relay import RelayRequest, RelayResponse
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

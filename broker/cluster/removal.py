@@ -34,9 +34,9 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, UnsupportedVersion
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
-from walrusmq.runtime.plurals import counted
-from walrusmq.runtime.shell_commands import command
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.text.shell_commands import command
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.commands import Loss, LostSegment
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.whole_files import read_whole, remove_durably, write_durably
+from walrusmq.runtime.disk.whole_files import read_whole, remove_durably, write_durably
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
 from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict
 

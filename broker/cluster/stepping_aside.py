@@ -22,8 +22,8 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.describe_cluster import FaultyPart
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

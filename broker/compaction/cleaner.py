@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import import_in_thread
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.work.background import import_in_thread
+from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.compaction.compaction_rounds import CompactionRounds, DueRound
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.repair.holder_changes import HolderChanges
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.log_config import Compaction
     from walrusmq.segments.segment import PartitionKey

@@ -28,9 +28,9 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import Background, Pace
-from walrusmq.runtime.clock import is_ahead, is_dated
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.clock import is_ahead, is_dated
+from walrusmq.runtime.work.background import Background, Pace
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import crossing_aborts
 from walrusmq.segments.log.partition_folder import PartitionFolder

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.transaction_admission import Origin
 
 NO_PRODUCER_ID = -1

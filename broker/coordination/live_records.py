@@ -7,7 +7,7 @@ from struct import Struct
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 _ENTRY = Struct(">qqii")
 """The header of a packed record: its offset, producer id, key size and value size. The key and the value follow."""

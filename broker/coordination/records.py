@@ -14,7 +14,7 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.records.batch import MAX_INT32, Record
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 MAX_PLACES_KEPT = 16_384
 """The size of the cache from key to partition, which every heartbeat needs."""

@@ -30,10 +30,10 @@ from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAv
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.clock import AHEAD_MS
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.clock import AHEAD_MS
+from walrusmq.runtime.timing.waits import Alarms, Deadlines, Deferred
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.segment import OpenSegment
 
 #: The delay before retrying a partition that couldn't be read.

@@ -21,7 +21,7 @@ from walrusmq.broker.coordination.state_log import StateLog
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Record, RecordBatch
 from walrusmq.protocol.records.markers import marker_in
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 #: A snapshot is due once a load would replay at least this much, and at least the size of the last snapshot. Replaying
 #: this much takes about 5 ms.

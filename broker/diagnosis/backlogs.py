@@ -10,7 +10,7 @@ from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.findings.stuck_groups import Backlog, Suspect, list_suspects
 from walrusmq.protocol.messages.clients import ClientReport
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 MAX_BACKLOGS = MAX_TIMED_RECORDS // 2
 """Each costs two reads. Further groups are only reported as behind."""

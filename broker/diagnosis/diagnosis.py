@@ -9,6 +9,7 @@ from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.diagnosis.backlogs import find_backlogs
 from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.lifecycle import ROUTINE
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
@@ -18,8 +19,7 @@ from walrusmq.findings.stuck_groups import find_stuck_groups
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.lifecycle import ROUTINE
+from walrusmq.runtime.disk.disk_space import DiskSpace
 
 
 class Diagnosis:

@@ -14,7 +14,7 @@ from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey
 from walrusmq.broker.partitions.batch_forwarder import MOVED, RETRY_PAUSES_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 Refusal = Callable[[PartitionKey], ErrorCode | None]
 """Returns the error if the client may not use a partition. It is for checks that no guard has already made."""

@@ -17,10 +17,10 @@ from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, SHORT_ELEMENTS
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
+from walrusmq.broker.server.vicinity import Vicinity
 from walrusmq.broker.shares.sessions import OPENING_EPOCH, PartitionKey, Sessions
 from walrusmq.protocol.errors import LongMessage, TooManyElements
-from walrusmq.runtime.address import MAX_PORT, HostPort, is_loopback
-from walrusmq.runtime.vicinity import Vicinity
+from walrusmq.runtime.network.address import MAX_PORT, HostPort, is_loopback
 
 #: A large response is dropped while more than this fraction of max.buffered.bytes is in use. Decoding multiplies its
 #: size.

@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.fetch import (
     LeaderIdAndEpoch,
     PartitionData,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The limit on record bytes in one response, not counting its first batch. Unlike local records, forwarded records are
 #: held in memory.

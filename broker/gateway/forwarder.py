@@ -17,7 +17,7 @@ from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.request_memory import ConnectionLimits
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task
 
 
 class Forwarder:

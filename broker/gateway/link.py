@@ -37,9 +37,9 @@ from walrusmq.protocol.frames import (
 )
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
-from walrusmq.runtime.address import HostPort, is_loopback
-from walrusmq.runtime.dialing import dial
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.network.address import HostPort, is_loopback
+from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.system import system
 from walrusmq.runtime.tls import channel_binding
 

@@ -30,7 +30,7 @@ from walrusmq.metrics import catalogue
 from walrusmq.metrics.counters import Metrics, Reading
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.work.tasks import SharedWork
 
 Forward = Callable[[Any, GatewayContext], Awaitable[Outcome]]
 """Answers a request by asking other nodes, in place of the request's usual handler."""

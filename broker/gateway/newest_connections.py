@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from walrusmq.runtime.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 #: The limit on producers whose newest connection is remembered. Each takes about 200 bytes.
 MAX_KEPT = 10_000

@@ -12,7 +12,7 @@ from collections import deque
 
 from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.listener import SHORT_MEMORY_TIMEOUT_S
-from walrusmq.runtime.awake_clock import AwakeClock
+from walrusmq.runtime.timing.awake_clock import AwakeClock
 
 #: While links wait, this is how often we look for responses that clients have read.
 CHECK_S = 0.005

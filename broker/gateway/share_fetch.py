@@ -40,7 +40,7 @@ from walrusmq.protocol.errors import (
     ShareSessionNotFound,
 )
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: A fetch for fewer records than there are leaders can't ask all leaders at once, or it might get too many records. It
 #: waits this long for each leader in turn.

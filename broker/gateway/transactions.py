@@ -29,7 +29,7 @@ from walrusmq.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from walrusmq.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 DESCRIBE_TRANSACTIONS = Split(
     "transactional_ids",

@@ -19,8 +19,8 @@ from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.settings.listeners import protocol_of_key
-from walrusmq.runtime.address import HostPort, is_loopback
-from walrusmq.runtime.sockets import is_wildcard
+from walrusmq.runtime.network.address import HostPort, is_loopback
+from walrusmq.runtime.network.sockets import is_wildcard
 from walrusmq.segments.segment import OpenSegment
 
 #: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on other

@@ -16,10 +16,10 @@ from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic, Topi
 from walrusmq.broker.groups.shard import GroupShard, Removal
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.log_budget import LogBudget, shortened
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import TimeSlicer, batches
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.limits.log_budget import LogBudget, shortened
+from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
+from walrusmq.runtime.timing.waits import Deferred
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.sync.commit import Acknowledged
 

@@ -47,8 +47,8 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.waits import Deadlines, Deferred
+from walrusmq.runtime.timing.waits import Deadlines, Deferred
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.sync.commit import Acknowledged
 

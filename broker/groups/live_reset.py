@@ -26,7 +26,7 @@ from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from walrusmq.broker.groups.offsets import group_record
 from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.protocol.errors import KafkaError, NonEmptyGroup, NotCoordinator
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
 
 #: A commit counts as a sign of the clients that run now if it is at most this much older than the group's newest.
 RECENT_COMMIT_MS = 300_000

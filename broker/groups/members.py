@@ -12,6 +12,7 @@ from typing import NamedTuple
 from walrusmq.broker.coordination.effects import Pause
 from walrusmq.broker.groups.causes import Change
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.protocol.errors import (
     GroupMaxSizeReached,
     InvalidGroupId,
@@ -20,7 +21,6 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.member_data import VERSION_PREFIX, try_decode_common_fields
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
-from walrusmq.runtime.fair_share import FairBudget
 
 logger = logging.getLogger("walrusmq.groups")
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.records import RecordTable, RecordType, StateRecord
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.protocol.messages import consumer_group_records as consumers
 from walrusmq.protocol.messages import share_group_records as shares
 from walrusmq.protocol.messages.group_records import (
@@ -20,7 +21,6 @@ from walrusmq.protocol.messages.group_records import (
     SilentMembersValue,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.fair_share import FairBudget
 
 NO_EPOCH = -1
 NO_EXPIRY_MS = -1

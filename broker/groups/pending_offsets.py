@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from walrusmq.broker.groups.offsets import CommittedOffset, TopicPartition, bytes_of_offset
-from walrusmq.runtime.fair_share import FairBudget
+from walrusmq.broker.pacing.fair_share import FairBudget
 
 #: The memory that a pending offset needs beyond a committed one.
 PENDING_OFFSET_BYTES = 500

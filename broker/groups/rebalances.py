@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.protocol.messages.describe_groups import Rebalance
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.log_budget import LogBudget, shortened
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.log_budget import LogBudget, shortened
 
 logger = logging.getLogger("walrusmq.groups")
 

@@ -56,8 +56,8 @@ from walrusmq.protocol.messages.group_records import (
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.clock import is_ahead
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.transaction_admission import Origin
 
 #: The limit on producers whose newest connection a shard remembers.

@@ -17,9 +17,9 @@ from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import RemovedStates, ShareGroup
 from walrusmq.broker.groups.share.share_state import Claim, ShareState, Update
 from walrusmq.protocol.errors import GroupIdNotFound, KafkaError, NotCoordinator
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.timing.waits import Deferred
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.groups")
 

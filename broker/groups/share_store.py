@@ -19,6 +19,7 @@ from walrusmq.broker.cluster.peer_handlers import AnswerHere
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.groups.share.share_state import Claim, ShareKey, ShareState, Update, pack_runs
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.pacing.batcher import NodeBatcher
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
@@ -36,10 +37,9 @@ from walrusmq.protocol.messages.internal.change_share_states import (
 )
 from walrusmq.protocol.messages.internal.describe_ends import DescribeEndsRequest, DescribeEndsResponse
 from walrusmq.protocol.messages.internal.void_share_states import VoidShareStatesRequest, VoidShareStatesResponse
-from walrusmq.runtime.backoff import doubling_pauses_s
-from walrusmq.runtime.batcher import NodeBatcher
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.backoff import doubling_pauses_s
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster

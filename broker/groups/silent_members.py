@@ -16,7 +16,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.group import Group
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.group_records import SilentMember, SilentMembersKey, SilentMembersValue
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The limits on the record. The members with the earliest deadlines come first.
 MAX_MEMBERS = 1000

@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 FIRST_VERSION_WITH_FENCED = 2
 FIRST_VERSION_WITH_SEVERAL = 4

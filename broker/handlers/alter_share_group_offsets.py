@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
 )
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
 
 Accepted = tuple[PartitionId, int, AlterShareGroupOffsetsResponsePartition]
 """A partition, its new start offset, and its part of the response."""

@@ -16,6 +16,7 @@ from walrusmq.broker.handlers.records.subscription import PartitionKey
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access, Authorizer
@@ -26,13 +27,12 @@ from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import UnsupportedVersion
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.awake_clock import AwakeClock
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.on_demand import OnDemand
-from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.runtime.waits import Deadlines
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.awake_clock import AwakeClock
+from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.waits import Deadlines
+from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.store import SegmentStore
 
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
-    from walrusmq.runtime.disk_health import DiskHealth
+    from walrusmq.runtime.disk.disk_health import DiskHealth
 
 ProduceKind = tuple[str | bytes, int, int, str | None]
 """What the requests of one fast path have in common: the topic's name or id, acks, timeout and transactional id."""

@@ -31,7 +31,7 @@ from walrusmq.protocol.messages.create_partitions import (
     CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 
 @handles(CreatePartitionsRequest, needs=each_topic(ALTER))

@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
-from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.disk.disk_space import DiskSpace
 
 logger = logging.getLogger("walrusmq.log_dirs")
 

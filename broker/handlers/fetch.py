@@ -42,8 +42,8 @@ from walrusmq.protocol.messages.fetch import (
     FetchRequest,
     FetchResponse,
 )
-from walrusmq.runtime.time_slicer import Steps
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 #: The longest that a fetch waits, whatever the client asks for.

@@ -11,7 +11,7 @@ from walrusmq.broker.handlers.steps.removed_members import code_for_heartbeat
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, ErrorCode, KafkaError
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.waits import Deferred
 
 
 @handles(HeartbeatRequest, needs=on_group(READ))

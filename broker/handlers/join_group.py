@@ -13,7 +13,7 @@ from walrusmq.broker.handlers.steps.removed_members import join_alone
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InconsistentGroupProtocol, KafkaError, NotCoordinator, UnknownMemberId
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.waits import Deferred
 
 #: From this version on, a member without an id is given one first, and joins with it (KIP-394).
 FIRST_VERSION_WITH_IDS_FIRST = 4

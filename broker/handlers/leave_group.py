@@ -8,7 +8,7 @@ from walrusmq.broker.handlers.guards.needs import READ, on_group
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
 
 FIRST_VERSION_WITH_SEVERAL = 3
 #: How many members are removed together, so that they cause only one rebalance.

@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 

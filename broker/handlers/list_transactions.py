@@ -6,6 +6,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TRANSACTIONAL_ID, in_handler
 from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.broker.re2.patterns import InvalidPattern, compile_pattern
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.transactions.transaction import State
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -14,7 +15,6 @@ from walrusmq.protocol.messages.list_transactions import (
     ListTransactionsResponse,
     TransactionState,
 )
-from walrusmq.runtime.patterns import InvalidPattern, compile_pattern
 
 #: The valid state filters. Kafka has two more states than we do, but never stores them.
 STATE_NAMES = frozenset({*(state.value for state in State), "Dead", "PrepareEpochFence"})

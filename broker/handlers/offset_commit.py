@@ -48,8 +48,8 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
-from walrusmq.runtime.time_slicer import Steps, batches, run_to_end
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.time_slicer import Steps, batches, run_to_end
+from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.segments.leader.transaction_admission import Origin
 from walrusmq.segments.sync.commit import settles
 

@@ -65,8 +65,8 @@ from walrusmq.protocol.messages.produce import (
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
-from walrusmq.runtime.time_slicer import Steps
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
 from walrusmq.segments.leader.queued_batches import QueuedBatch

@@ -14,7 +14,7 @@ from walrusmq.protocol.messages.share_acknowledge import (
     ShareAcknowledgeResponse,
     ShareAcknowledgeTopicResponse,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 
 @handles(ShareAcknowledgeRequest, needs=NEEDS)

@@ -33,8 +33,8 @@ from walrusmq.protocol.messages.share_fetch import (
     ShareFetchRequest,
     ShareFetchResponse,
 )
-from walrusmq.runtime.time_slicer import Steps
-from walrusmq.runtime.waits import wake
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.timing.waits import wake
 
 #: How long a fetch waits for its partitions' state, even if it doesn't wait for records.
 LOAD_WAIT_S = 5.0

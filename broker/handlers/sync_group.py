@@ -11,7 +11,7 @@ from walrusmq.broker.handlers.steps.removed_members import sync_alone
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.waits import Deferred
 
 #: From this version on, a member must state the protocol that it expects (KIP-559).
 FIRST_VERSION_WITH_PROTOCOL = 5

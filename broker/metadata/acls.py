@@ -9,7 +9,7 @@ from walrusmq.protocol.acls import WILDCARD, Acl, PatternType, ResourceType
 from walrusmq.protocol.errors import InvalidRequest, PolicyViolation
 from walrusmq.protocol.primitives import Array, Int8, String
 from walrusmq.protocol.schema import field, message, struct
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The limit on rules in a cluster. Every node keeps all of them in memory.
 MAX_ACLS = 100_000

@@ -67,7 +67,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment
 
 OFFSETS_TOPIC = "__consumer_offsets"

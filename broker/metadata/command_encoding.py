@@ -49,7 +49,7 @@ from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage, UnsupportedVersion
 from walrusmq.protocol.layout import build, layout, parse
-from walrusmq.runtime.time_slicer import Steps, run_to_end
+from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
 LONG_COMMAND_BYTES = 1 << 12
 """Decoding a command of this size takes about a millisecond."""

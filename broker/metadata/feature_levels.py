@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task
 
 logger = logging.getLogger("walrusmq.metadata")
 

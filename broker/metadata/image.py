@@ -49,7 +49,7 @@ from walrusmq.broker.metadata.snapshot import capture_image, decode_image, encod
 from walrusmq.protocol.errors import (
     KafkaError,
 )
-from walrusmq.runtime.time_slicer import Steps, run_to_end
+from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
 __all__ = [
     "ClusterImage",

@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.tails import cut_to_tails, stored_of
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 MAX_REMOVED_NODES = 65_536

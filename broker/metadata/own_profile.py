@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.profiles import Capability, NodeProfile, StatedVal
 from walrusmq.broker.settings.listeners import CLIENT_LISTENER, PLAINTEXT, client_ports
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, Settings
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.network.address import is_loopback
 
 #: The packages whose presence shows that an extra is installed. They are only located, since imports slow a start down.
 EXTRAS = {CODECS_EXTRA: ("cramjam",), SCHEMAS_EXTRA: ("avro", "jsonschema", "google")}

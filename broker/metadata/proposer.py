@@ -8,17 +8,17 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from walrusmq.broker.lifecycle import Lifecycle
 from walrusmq.broker.metadata.command_encoding import encode_command, encode_command_in_steps
 from walrusmq.broker.metadata.commands import MAX_BATCHED, Command, CommandBatch
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.reserve_shares import ReserveShares
 from walrusmq.broker.metadata.transaction_facts import is_too_long_to_batch
+from walrusmq.broker.pacing.batcher import Batcher
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.batcher import Batcher
-from walrusmq.runtime.lifecycle import Lifecycle
-from walrusmq.runtime.time_slicer import TimeSlicer, batches
+from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
 
 Proposal = TypeVar("Proposal")
 

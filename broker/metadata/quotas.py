@@ -8,7 +8,7 @@ from typing import NamedTuple
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.protocol.primitives import Array, Float64, String
 from walrusmq.protocol.schema import field, message, struct
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The limit on entities with quotas in a cluster.
 MAX_ENTITIES = 100_000

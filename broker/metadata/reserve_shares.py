@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum
 
+from walrusmq.broker.lifecycle import Lifecycle
 from walrusmq.broker.metadata.commands import (
     Command,
     CommandBatch,
@@ -30,7 +31,6 @@ from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.store_claim import BeginTurn
 from walrusmq.consensus.errors import ProposalRefused
 from walrusmq.consensus.reserve import Reserve
-from walrusmq.runtime.lifecycle import Lifecycle
 
 ENTRY_BYTES = 64
 """What an entry takes in the log besides its command, rounded up."""

@@ -32,7 +32,7 @@ from walrusmq.protocol.features import Feature
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int16, Int32, Int64, Records, String, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment
 
 SNAPSHOT_VERSION = 8

@@ -24,7 +24,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int8, Int32, String
 from walrusmq.protocol.schema import field, message, struct
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SALT_BYTES, Credential, ScramMechanism
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: These limits keep a snapshot small. They are part of the commands' meaning, so they can't simply be changed.
 MAX_USERS = 50_000

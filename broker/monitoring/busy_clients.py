@@ -8,7 +8,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.protocol.messages.clients import BusyClient, NodeLoad
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage

@@ -19,9 +19,9 @@ from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.placement.members import members_without_move
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.plurals import counted
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 

@@ -22,8 +22,8 @@ from walrusmq.protocol.messages.clients import (
     WrittenTopic,
 )
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
-from walrusmq.runtime.log_budget import shortened
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.limits.log_budget import shortened
+from walrusmq.runtime.timing.time_slicer import Steps, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator

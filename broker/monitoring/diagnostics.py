@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from walrusmq.runtime.background import import_in_thread
-from walrusmq.runtime.on_demand import OnDemand
+from walrusmq.broker.on_demand import OnDemand
+from walrusmq.runtime.work.background import import_in_thread
 
 if TYPE_CHECKING:
     from collections.abc import Callable

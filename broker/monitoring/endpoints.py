@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.protocol.acls import Operation, ResourceType
-from walrusmq.runtime.background import import_in_thread
-from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work.background import import_in_thread
+from walrusmq.runtime.work.tasks import SharedWork
 
 if TYPE_CHECKING:
     from walrusmq.metrics import Metrics

@@ -12,8 +12,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer, batches
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer, batches
+from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.connection import Connection

@@ -18,6 +18,7 @@ from walrusmq.broker.monitoring.load import LoadWatch
 from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.monitoring.share_metrics import ShareMetrics
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.security.host_guard import refuse_foreign_name
 from walrusmq.broker.server.http import MAX_LOGGING_IN, HttpRequest, HttpResponse, HttpServer
@@ -35,11 +36,10 @@ from walrusmq.metrics.catalogue import (
     STORE_UNSTORED_AGE,
     STORE_UNSTORED_LATE,
 )
-from walrusmq.runtime.address import HostPort
-from walrusmq.runtime.on_demand import OnDemand
-from walrusmq.runtime.shell_commands import aim
-from walrusmq.runtime.sockets import naming_setting
-from walrusmq.runtime.tasks import aligned_delay_s
+from walrusmq.runtime.network.address import HostPort
+from walrusmq.runtime.network.sockets import naming_setting
+from walrusmq.runtime.text.shell_commands import aim
+from walrusmq.runtime.work.tasks import aligned_delay_s
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

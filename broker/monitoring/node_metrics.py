@@ -15,7 +15,7 @@ from walrusmq.metrics import LoopLag, Metrics, catalogue
 from walrusmq.metrics.counters import by_one_label
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.runtime.disk_health import DiskHealth
+from walrusmq.runtime.disk.disk_health import DiskHealth
 from walrusmq.segments.counters import RecentSyncs
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.listener import Listener
     from walrusmq.metrics.catalogue import Metric
     from walrusmq.metrics.counters import Reading
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.store import SegmentStore
 
 

@@ -16,8 +16,9 @@ from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
 from walrusmq.findings.finding import Finding, to_wire, warning
-from walrusmq.findings.wording import count, roughly
+from walrusmq.findings.wording import roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -139,11 +140,11 @@ def refused_clients(node: Subject) -> Iterator[Finding]:
     refused = node.services.refused_clients.find_lasting()
     refused.sort(key=lambda client: (client.attempts, -client.count))
     for client in refused[:MAX_REFUSED_CLIENTS]:
-        what = f"node {node.node_id} refuses a client at {client.host} ({count(client.count, 'time')}): {client.why}"
+        what = f"node {node.node_id} refuses a client at {client.host} ({counted(client.count, 'time')}): {client.why}"
         yield warning(what, "correct that client. This warning ends five minutes after its last attempt")
 
     if others := refused[MAX_REFUSED_CLIENTS:]:
-        yield warning(f"node {node.node_id} refuses {count(len(others), 'more client')}", "its log names them")
+        yield warning(f"node {node.node_id} refuses {counted(len(others), 'more client')}", "its log names them")
 
 
 CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (

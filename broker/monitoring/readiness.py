@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.outvoted import outvoted_problems
+from walrusmq.broker.lifecycle import STARTING, STOPPING
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
-from walrusmq.runtime.disk_health import LOG_FAULT
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.lifecycle import STARTING, STOPPING
+from walrusmq.runtime.disk.disk_health import LOG_FAULT
+from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:

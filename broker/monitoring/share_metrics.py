@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.share.share_state import ShareState
     from walrusmq.broker.handlers.context import Services
     from walrusmq.metrics.counters import Reading
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
 
 VERDICTS = ("gap", "accept", "release", "reject", "renew")
 """The label of each acknowledgement type, indexed by Kafka's number for it."""

@@ -15,8 +15,8 @@ from walrusmq.protocol.messages.clients import (
     UnmovedOffsets,
 )
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
-from walrusmq.runtime.log_budget import shortened
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.limits.log_budget import shortened
+from walrusmq.runtime.timing.time_slicer import Steps
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember

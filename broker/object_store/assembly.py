@@ -30,7 +30,7 @@ from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.system import system
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts

@@ -25,8 +25,8 @@ from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.time_slicer import batches
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:

@@ -23,9 +23,9 @@ from walrusmq.broker.object_store.store_options import open_cloud_store, report_
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.files import Buffer, OsFiles, keep_to_owner
+from walrusmq.runtime.disk.files import Buffer, OsFiles, keep_to_owner
 from walrusmq.runtime.system import system
+from walrusmq.runtime.work.background import Background
 
 if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings

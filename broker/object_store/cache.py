@@ -17,10 +17,10 @@ from functools import partial
 from itertools import count
 from typing import cast
 
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.whole_files import remove_if_present, write_exactly
+from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.whole_files import remove_if_present, write_exactly
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.resources import StoreResources

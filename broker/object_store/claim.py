@@ -18,9 +18,9 @@ from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.shell_commands import backticked, quote
-from walrusmq.runtime.tasks import SharedWork, all_of
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.text.shell_commands import backticked, quote
+from walrusmq.runtime.work.tasks import SharedWork, all_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.changes import MetadataChange

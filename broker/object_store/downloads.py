@@ -16,9 +16,9 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreErro
 from walrusmq.broker.object_store.objects import Block, CorruptObject, Table
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.files import Buffer
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.disk.files import Buffer
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.segments.segment import SealedSegment
 
 MAX_TABLE_BYTES = 32 << 20

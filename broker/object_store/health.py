@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 
 from walrusmq.metrics import Metrics
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogInterval
+from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.timing.clock import Clock
 
 logger = logging.getLogger("walrusmq.store")
 

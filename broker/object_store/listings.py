@@ -15,7 +15,7 @@ from walrusmq.segments.segment import place_of
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
     from walrusmq.broker.object_store.bucket import ListedObject
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
 
 
 class Listings:

@@ -18,8 +18,8 @@ from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.clock import is_dated
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.timing.clock import is_dated
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.leader.partition_lookups import written_ms
 from walrusmq.segments.log.producer_files import save_producers
 from walrusmq.segments.segment import PartitionKey, SealedSegment
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.partition_services import PartitionServices
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.log_config import LogConfig
 

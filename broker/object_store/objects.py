@@ -16,9 +16,9 @@ from typing import NamedTuple
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.scan import CorruptLog, Read
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.whole_files import read_exactly
+from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.log.gaps import load_gaps
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.scanner import LogPlace, read_from, scan_log

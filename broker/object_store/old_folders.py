@@ -16,13 +16,13 @@ from walrusmq.broker.object_store.lineage import Origin, decode_origins
 from walrusmq.broker.object_store.scans import sealed_segments
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName, read_snapshot, snapshots_by_folder
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work.work_queue import WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
-    from walrusmq.runtime.time_slicer import TimeSlicer
+    from walrusmq.runtime.timing.time_slicer import TimeSlicer
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.store")

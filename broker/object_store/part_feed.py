@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Self
 
-from walrusmq.runtime.files import Buffer
+from walrusmq.runtime.disk.files import Buffer
 
 
 class PartFeed:

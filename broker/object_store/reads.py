@@ -17,8 +17,8 @@ from walrusmq.broker.partitions.pending_reads import PendingReads
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.tasks import SharedWork, Tasks
-from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.disk.whole_files import read_exactly
+from walrusmq.runtime.work.tasks import SharedWork, Tasks
 from walrusmq.segments.log.scanner import LogPlace
 from walrusmq.segments.log.verification import FRESH_S
 from walrusmq.segments.reads.committed_reads import RecordsWithAborts, cut_committed
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.cache import BlockCache, CachedBlock, Key
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.runtime.files import Buffer
+    from walrusmq.runtime.disk.files import Buffer
     from walrusmq.segments.reads.readable_partition import ReadablePartition
     from walrusmq.segments.resources import StoreResources
     from walrusmq.segments.segment import SealedSegment

@@ -21,13 +21,13 @@ from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
 from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.old_folders import original_of
 from walrusmq.broker.object_store.scans import pages_of, partition_at, partitions_of, segment_at
+from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.repair.holder_changes import refusals
 from walrusmq.broker.repair.replica_repair import write_generation
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
-from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.throttle import Throttle
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.work.tasks import SharedWork
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.partition_folder import ABORTS
 from walrusmq.segments.sealed.compacted_files import salvage
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.repair.holder_changes import HolderChanges
-    from walrusmq.runtime.files import Files
+    from walrusmq.runtime.disk.files import Files
 
 logger = logging.getLogger("walrusmq.store")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, ResourceType, SetConfigs
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_in
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import place_of
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.store")

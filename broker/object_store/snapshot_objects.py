@@ -21,8 +21,8 @@ from walrusmq.broker.object_store.bucket import PART_BYTES, SNAPSHOTS, Bucket
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Buffer
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.disk.files import Buffer
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
 
 FORMAT_VERSION = 1
 FOLDER = r"([^/]+)-[0-9a-f]{12}"

@@ -45,8 +45,8 @@ from walrusmq.broker.object_store.snapshot_objects import (
 from walrusmq.broker.object_store.stale_partitions import PreviousSnapshot
 from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.clock import is_ahead
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:

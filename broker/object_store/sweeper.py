@@ -19,7 +19,7 @@ from walrusmq.broker.object_store.listings import Listings, unnamed_among
 from walrusmq.broker.object_store.scans import partitions_of
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.timing.time_slicer import Steps, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts

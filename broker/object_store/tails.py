@@ -23,10 +23,10 @@ from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.turns import random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import Background, Pace
-from walrusmq.runtime.time_slicer import batches
-from walrusmq.runtime.whole_files import read_exactly
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.disk.whole_files import read_exactly
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.background import Background, Pace
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.log.scanner import LogPlace, scan_log
 from walrusmq.segments.log.transactions import Transactions, marker_at
 from walrusmq.segments.segment import NO_TIMESTAMP
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.uploads import Uploads
-    from walrusmq.runtime.files import Files
+    from walrusmq.runtime.disk.files import Files
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.log.open_log import OpenLog
 

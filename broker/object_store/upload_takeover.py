@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from walrusmq.broker.repair.transfers import SegmentName
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
 
 TAKEOVER_DELAY_S = 20.0
 SLOW_BYTES_PER_S = 4 << 20

@@ -33,8 +33,8 @@ from walrusmq.broker.object_store.upload_takeover import Rank, UploadTakeover
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.work.background import Background
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.changes import MetadataChange
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.rewrites import Rewrites
     from walrusmq.broker.partition_services import PartitionServices
-    from walrusmq.runtime.files import Buffer, Files
+    from walrusmq.runtime.disk.files import Buffer, Files
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
 

@@ -16,7 +16,7 @@ from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem, worst_first
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task
 
 COUNTING_FRACTION = 0.02
 """Counting replicas visits every segment. It may use this fraction of the time, or more when nodes change or fail."""

@@ -51,10 +51,10 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     GroupActivity,
     LongTransaction,
 )
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.shell_commands import aim
-from walrusmq.runtime.sockets import is_wildcard
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import is_wildcard
+from walrusmq.runtime.text.shell_commands import aim
+from walrusmq.runtime.work.tasks import end_task
 
 logger = logging.getLogger("walrusmq.overview")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from walrusmq.broker.overview.segment_map import Json
-from walrusmq.runtime.shell_commands import UnsafeWord, command_line
+from walrusmq.runtime.text.shell_commands import UnsafeWord, command_line
 
 Offer = tuple[str, str, Sequence[str], Sequence[str]]
 """What a command does, its verb, its arguments and its options."""

@@ -35,9 +35,9 @@ from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.describe_cluster import ReportedWarning
-from walrusmq.runtime.address import is_loopback
-from walrusmq.runtime.background import import_in_thread
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.network.address import is_loopback
+from walrusmq.runtime.work.background import import_in_thread
+from walrusmq.runtime.work.tasks import SharedWork
 
 if TYPE_CHECKING:
     from walrusmq.broker.activity.own_activity import OwnActivity

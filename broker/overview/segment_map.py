@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.activity.cluster_activity import ClusterActivity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.segment import SealedSegment
 
 MAX_SEALED_SHOWN = 40

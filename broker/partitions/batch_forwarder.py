@@ -49,8 +49,8 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     PartitionOutcomes,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.runtime.backoff import doubling_pauses_s
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.timing.backoff import doubling_pauses_s
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.preparation import RecordsWithoutKey, TimestampsOutOfRange
 from walrusmq.segments.leader.queued_batches import BatchToForward, QueuedBatch
 from walrusmq.segments.leader.transaction_admission import MARKER, Origin, Ticket
@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-    from walrusmq.runtime.awake_clock import AwakeClock
+    from walrusmq.runtime.timing.awake_clock import AwakeClock
     from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")

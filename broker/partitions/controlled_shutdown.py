@@ -6,7 +6,7 @@ import asyncio
 
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
-from walrusmq.runtime.time_slicer import TimeSlicer, batches
+from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore

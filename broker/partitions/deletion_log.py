@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings import Settings
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.segments.log_config import LogConfig
 
 logger = logging.getLogger("walrusmq.retention")

@@ -20,15 +20,15 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandOverBatchesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.log.producers import HAND_OVER_MS, comes_after
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.awake_clock import AwakeClock
-    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.timing.awake_clock import AwakeClock
+    from walrusmq.runtime.timing.clock import Clock
     from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")

@@ -27,8 +27,8 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.tasks import all_of
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.tasks import all_of
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.restarts.unrecorded import FoundSegments, set_aside_later_logs
 from walrusmq.segments.restarts.verdict import Action, Finding, FolderVerdict

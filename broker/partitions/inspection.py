@@ -11,8 +11,8 @@ from typing import NamedTuple
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime import shared_files
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.system import PLAIN, native
 from walrusmq.segments.log.abort_files import decode_aborts
 from walrusmq.segments.log.corruption import next_whole_batch

@@ -11,10 +11,10 @@ from collections.abc import Callable
 
 from walrusmq.broker.cluster.liveness import NEVER_S
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.lifecycle import Lifecycle
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.metrics import Metrics
-from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.segments.lease import Lease
 
 logger = logging.getLogger("walrusmq.partitions")

@@ -49,10 +49,10 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.chain_changes import move_log_start, switch_generation, switch_holders
 from walrusmq.segments.leader.partition import Partition

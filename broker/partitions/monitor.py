@@ -16,7 +16,7 @@ from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.monitor")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:

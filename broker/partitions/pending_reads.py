@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition_reads import read_records
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
 )
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.rollover_reason import RolloverReason
 
 if TYPE_CHECKING:

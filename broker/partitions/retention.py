@@ -20,9 +20,9 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.runtime.clock import Clock, is_ahead
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.clock import Clock, is_ahead
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import is_open_past, open_written_ms, written_ms

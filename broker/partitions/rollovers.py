@@ -21,15 +21,15 @@ from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.transaction_facts import command_aborts, command_transactions
+from walrusmq.broker.pacing.bursts import Bursts
+from walrusmq.broker.pacing.ranked_slots import RankedSlots
 from walrusmq.broker.placement.leaders import next_in_ring, successors
 from walrusmq.broker.placement.members import Change
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
-from walrusmq.runtime.bursts import Bursts
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.ranked_slots import RankedSlots
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.rollover_reason import Effect, RolloverReason

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.reserve_shares import Share
 from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotLeaderOrFollower
-from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.disk.disk_space import DiskSpace
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts

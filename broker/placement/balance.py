@@ -31,7 +31,7 @@ from walrusmq.broker.placement.relief import ReplicaMove, plan_inheritance, plan
 from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, ReplicaLoads, size_classes
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 
 MOVES_AT_ONCE = 100

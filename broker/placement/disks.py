@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 from walrusmq.broker.placement.layout import Layout
-from walrusmq.runtime.disk_space import LOW_SHARE, DiskSpace
+from walrusmq.runtime.disk.disk_space import LOW_SHARE, DiskSpace
 from walrusmq.segments.segment import PartitionKey
 
 FILLING_SHARE = 0.80

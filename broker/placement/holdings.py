@@ -12,7 +12,7 @@ from walrusmq.broker.placement.layout import layout_of
 from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.pools import ROTATING, bytes_under_way, pool_of
 from walrusmq.broker.settings import Settings
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 
 

@@ -15,7 +15,7 @@ from walrusmq.broker.placement.members import assignment
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 
 def checked_replicas(image: ClusterImage, settings: Settings, factor: int) -> int:

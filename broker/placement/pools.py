@@ -17,7 +17,7 @@ from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.replica_loads import Assignment
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 
 ROTATING = "rotating"

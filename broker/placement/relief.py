@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.pools import ROTATING, Pools
 from walrusmq.broker.placement.replica_loads import Assignment
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import SealedSegment
 
 MAX_REPLICA_MOVES = 200

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.layout import Layout
 from walrusmq.broker.placement.leader_counts import NO_NODE, even_out_leaders
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 TOLERATED_PARTITIONS = 1.5
 TOLERATED_SHARE = 0.1

@@ -16,7 +16,7 @@ from walrusmq.broker.placement.layout import Layout, Rack, layout_of
 from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.pools import bytes_under_way
 from walrusmq.broker.placement.replica_loads import is_uneven, replica_shares
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.log_config import LogConfig
 
 FAR_PARTITIONS = 2

@@ -30,7 +30,7 @@ from walrusmq.protocol.errors import (
     TopicAlreadyExists,
 )
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.time_slicer import Steps, run_to_end
+from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage

@@ -25,8 +25,8 @@ from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.offsets.lookups import LATEST, find_some_offsets
 from walrusmq.client.records import Record
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.work.background import Pace
 
 if TYPE_CHECKING:
     from walrusmq.broker.record_browser.record_schemas import Decoder

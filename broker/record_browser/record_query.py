@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 
 from walrusmq.broker.record_browser.record_search import PLACES, Search
 from walrusmq.broker.server.http import HttpRequest
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.network.address import is_loopback
 
 PAGE_RECORDS = 50
 MAX_RECORDS = 200

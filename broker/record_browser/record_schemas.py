@@ -18,8 +18,8 @@ from walrusmq.client.records import Record
 from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.work.background import Pace
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.framing import Framed, unframe
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema

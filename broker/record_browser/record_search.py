@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.record_browser.record_forms import is_binary
 from walrusmq.client.records import Record
-from walrusmq.runtime.background import Pace
+from walrusmq.runtime.work.background import Pace
 
 if TYPE_CHECKING:
     from walrusmq.broker.record_browser.record_schemas import Decoder

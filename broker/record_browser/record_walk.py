@@ -28,7 +28,7 @@ from walrusmq.client.offsets.gaps import count_between, joined, start_of_last
 from walrusmq.client.offsets.lookups import EARLIEST, find_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.background import Pace
+from walrusmq.runtime.work.background import Pace
 
 if TYPE_CHECKING:
     from walrusmq.broker.record_browser.record_schemas import Decoder

@@ -21,7 +21,7 @@ from walrusmq.client.errors import check
 from walrusmq.client.network.cluster import CONNECT_TIMEOUT_S
 from walrusmq.client.network.connection import Connection
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.tls import channel_binding
 
 if TYPE_CHECKING:

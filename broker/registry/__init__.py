@@ -9,4 +9,6 @@
 - ``finding`` finds the version that has a schema however it is formatted. ``checking`` says why a new one is
   incompatible.
 - ``parsing`` parses and compares schemas off the event loop.
+
+A ``worker_process`` computes without the node's GIL.
 """

@@ -16,7 +16,7 @@ from walrusmq.broker.registry.parsing import Parser, source_of
 from walrusmq.broker.registry.shard import RegistryShard, Version
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.protocol.acls import Operation, ResourceType
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.schemas.sources import FORMS, Sources
 
 MAX_STORED_BYTES = 256 << 20

@@ -13,6 +13,7 @@ from walrusmq.broker.coordination.state_log import StateLog, StateTopic, Unknown
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.floors import EPOCH_STEP
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
+from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.registry.call import Call, Text
 from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.parsing import Parser
@@ -23,9 +24,8 @@ from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.protocol.errors import ErrorCode, KafkaError, NotCoordinator
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest, AskRegistryResponse
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.throttle import Throttle
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.time_slicer import batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

@@ -11,10 +11,10 @@ from walrusmq.broker.registry.content import MAX_REFERENCES, Content
 from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.names import within
 from walrusmq.broker.registry.shard import RegistryShard, Version
+from walrusmq.broker.registry.worker_process import WorkerLost, WorkerNotStarted, WorkerProcess, WorkerTooSlow
 from walrusmq.protocol.errors import NotCoordinator
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.worker_process import WorkerLost, WorkerNotStarted, WorkerProcess, WorkerTooSlow
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.background import Background
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.limits import MAX_DEPTH
 from walrusmq.schemas.schema import InvalidSchema

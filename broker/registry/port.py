@@ -11,8 +11,8 @@ from walrusmq.broker.security.host_guard import is_from_browser, is_own_name
 from walrusmq.broker.security.page_guard import PageGuard
 from walrusmq.broker.server.http import BadHttpRequest, HttpRequest, HttpResponse, HttpServer
 from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.sockets import naming_setting
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

@@ -18,7 +18,7 @@ from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.names import DEFAULT_CONTEXT, GLOBAL, join_subject, split, within
 from walrusmq.broker.registry.records import CLEAR_SUBJECT, CONFIG, COUNTER, DELETE_SUBJECT, MODE, NOOP, SCHEMA
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 RESTORE_GAP = 100_000
 """After a restore from a backup, at least this many ids are skipped. They may have been used since the backup."""

@@ -31,8 +31,8 @@ from walrusmq.broker.repair.replica_repair import ReplicaRepair
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.sealed.replica_files import cut, first_offsets_in, is_of_another_segment

@@ -12,8 +12,8 @@ import os
 from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.whole_files import remove_if_present
+from walrusmq.runtime.disk.whole_files import remove_if_present
+from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, parse_file_name, parse_folder_name
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore

@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.pacing.bursts import Bursts
 from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
@@ -39,15 +40,14 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
 )
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.bursts import Bursts
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.sealed.replica_files import PART_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment

@@ -13,8 +13,8 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.partition_sizes import total_replica_size
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import NotLeaderOrFollower
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.store import SegmentStore

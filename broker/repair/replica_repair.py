@@ -24,8 +24,8 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.whole_files import opened
+from walrusmq.runtime.disk.whole_files import opened
+from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.scanner import LogPlace
 from walrusmq.segments.sealed.replica_files import first_offsets_in, is_intact
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.holder_changes import Answers, HolderChanges
-    from walrusmq.runtime.files import Files
+    from walrusmq.runtime.disk.files import Files
     from walrusmq.segments.sealed.gathering import StrayLog
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment

@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.throttle import Throttle
+from walrusmq.broker.pacing.throttle import Throttle
+from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.disk_reports import DiskReports
 from walrusmq.broker.placement.holdings import Holdings
 from walrusmq.broker.placement.layout import layout_of
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.work.tasks import SharedWork
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import ClusterImage, StaleMove
 from walrusmq.broker.metadata.tails import Tail, of_segment
+from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.consensus.transport.errors import TransportError
@@ -30,10 +31,9 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
 )
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
-from walrusmq.runtime.background import BackgroundPool
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.throttle import Throttle
-from walrusmq.runtime.whole_files import write_whole
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.disk.whole_files import write_whole
+from walrusmq.runtime.work.background import BackgroundPool
 from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.sealed.replica_files import (

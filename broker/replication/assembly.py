@@ -44,7 +44,7 @@ from walrusmq.broker.replication.warm_up import compile_codecs
 from walrusmq.broker.replication.watermarks import Watermarks
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchWatermarksRequest
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore

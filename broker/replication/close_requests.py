@@ -19,6 +19,7 @@ from functools import partial
 from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.pacing.batcher import NodeBatcher
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
@@ -39,8 +40,7 @@ from walrusmq.protocol.messages.internal.close_segments import (
     Step,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.runtime.batcher import NodeBatcher
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import CorruptAppend, FollowerLog
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS

@@ -18,7 +18,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import PartitionKey
 

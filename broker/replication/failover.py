@@ -32,6 +32,7 @@ from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.pacing.ranked_slots import RankedSlots
 from walrusmq.broker.partitions.deletion_log import Deletion, DeletionLog
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import BUSY_S, RETRY_S, WARNINGS_PER_S, Urgency
@@ -53,12 +54,11 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.ranked_slots import RankedSlots
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.leader.sealing import metadata_of

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.text.shell_commands import command
 
 WAY_OUT = (
     "Start it. If it is gone for good, run {remove}, which says if records would be lost. To go on at "

@@ -31,8 +31,8 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.stream_batches import Watermark
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchedPartition, WatchWatermarksRequest
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.follower.consumer_reads import FollowedPartition
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import PartitionKey

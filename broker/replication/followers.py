@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.internal.stream_batches import (
     StreamBatchesResponse,
     Watermark,
 )
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import PartitionKey

@@ -18,7 +18,7 @@ from walrusmq.broker.placement.members import Change, wanted_change
 from walrusmq.broker.replication.drops import Drops
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
-from walrusmq.runtime.work_queue import RetryPolicy, WorkQueue
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log_config import LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")

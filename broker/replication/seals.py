@@ -33,7 +33,7 @@ from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.protocol.errors import NotEnoughReplicas, NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.close_segments import Answer, Question, Step
-from walrusmq.runtime.tasks import all_of
+from walrusmq.runtime.work.tasks import all_of
 from walrusmq.segments.leader import sealing
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.producer_snapshots import encode_snapshot, up_to

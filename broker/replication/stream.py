@@ -20,9 +20,9 @@ from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
-from walrusmq.runtime.awake_clock import AwakeClock
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.awake_clock import AwakeClock
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Mark, Partition
 

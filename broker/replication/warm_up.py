@@ -10,7 +10,7 @@ from walrusmq.broker.metadata.commands import CommandBatch, DropFollowers, EndSe
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest, CloseSegmentsResponse
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 MESSAGES = (ProbeNodeRequest, ProbeNodeResponse, CloseSegmentsRequest, CloseSegmentsResponse)
 """The messages that nodes exchange in a failover. Each has only version 0."""

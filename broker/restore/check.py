@@ -14,7 +14,7 @@ from walrusmq.broker.restore.source import NotRestorable, Sources
 from walrusmq.broker.restore.survey import Survey
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.system import system
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings

@@ -17,6 +17,7 @@ from walrusmq.broker.coordination.records import StateRecord, UnknownRecord
 from walrusmq.broker.groups.offsets import GROUP_RECORDS, NO_EPOCH, Offsets, committed_of, offset_record
 from walrusmq.broker.groups.pending_offsets import PendingOffsets
 from walrusmq.broker.groups.share.share_records import state_of, state_record
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.restore.new_image import MAX_PRODUCER_EPOCH
 from walrusmq.protocol.messages.consumer_group_records import ConsumerGroupMetadataValue
 from walrusmq.protocol.messages.group_records import GroupMetadataValue, OffsetCommitKey
@@ -26,14 +27,13 @@ from walrusmq.protocol.records.batch import RecordBatch, decode_batches, encode_
 from walrusmq.protocol.records.header import pack_place
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker, read_marker
-from walrusmq.runtime.fair_share import FairBudget
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
     from walrusmq.broker.object_store.downloads import Downloads
-    from walrusmq.runtime.files import Buffer
-    from walrusmq.runtime.time_slicer import TimeSlicer
+    from walrusmq.runtime.disk.files import Buffer
+    from walrusmq.runtime.timing.time_slicer import TimeSlicer
     from walrusmq.segments.segment import OpenSegment
 
 RECORDS_PER_BATCH = 100

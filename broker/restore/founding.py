@@ -29,10 +29,10 @@ from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime import shell_commands
-from walrusmq.runtime.background import Background
+from walrusmq.runtime.disk.whole_files import write_whole
 from walrusmq.runtime.system import system
-from walrusmq.runtime.whole_files import write_whole
+from walrusmq.runtime.text import shell_commands
+from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, TOPICS_FOLDER
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import DataFolder, NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.runtime.files import Files
+    from walrusmq.runtime.disk.files import Files
     from walrusmq.segments.segment import OpenSegment
 
 logger = logging.getLogger("walrusmq.restore")

@@ -9,11 +9,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Never, TypeVar
 
 from walrusmq.broker.object_store.bucket import Bucket, ListedObject, ObjectMissing, Refused, StoreError, Throttled
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.log_budget import LogInterval
+from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.timing.backoff import Backoff
 
 if TYPE_CHECKING:
-    from walrusmq.runtime.files import Buffer
+    from walrusmq.runtime.disk.files import Buffer
 
 logger = logging.getLogger("walrusmq.restore")
 

@@ -28,7 +28,7 @@ from walrusmq.broker.object_store.snapshot_objects import (
 if TYPE_CHECKING:
     from walrusmq.broker.object_store.lineage import Description, Origin
     from walrusmq.broker.settings.store_settings import RestoreUrl
-    from walrusmq.runtime.time_slicer import TimeSlicer
+    from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.restore")
 

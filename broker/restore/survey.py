@@ -23,15 +23,15 @@ from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.clock import is_ahead, is_dated
-from walrusmq.runtime.plurals import first_few
+from walrusmq.runtime.text.plurals import first_few
+from walrusmq.runtime.timing.clock import is_ahead, is_dated
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage, TopicImage
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.restore.later_segments import UnreferencedObject
-    from walrusmq.runtime.time_slicer import TimeSlicer
+    from walrusmq.runtime.timing.time_slicer import TimeSlicer
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.restore")

@@ -9,7 +9,7 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.security.authorizer import network_of
 from walrusmq.protocol.acls import CLUSTER_NAME, Acl, Operation, PatternType, Permission, ResourceType
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
 
 #: The limit on rules that one request adds or removes, as in Kafka.
 MAX_CHANGED_ACLS = 10_000

@@ -12,7 +12,7 @@ from walrusmq.broker.metadata.acls import Acls
 from walrusmq.broker.security.authorizer import Access, Authorizer, network_of
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 TOPIC_CONFIG = "errors.deadletterqueue.topic.name"
 #: Stands for the users and addresses that no rule names.

@@ -9,8 +9,8 @@ from walrusmq.broker.security.authorizer import Authorizer
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.acls import Operation, ResourceType
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget, LogInterval
+from walrusmq.runtime.limits.log_budget import LogBudget, LogInterval
+from walrusmq.runtime.timing.clock import Clock
 
 logger = logging.getLogger("walrusmq.authorizer")
 

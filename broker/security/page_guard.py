@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from walrusmq.broker.lifecycle import Lifecycle
 from walrusmq.broker.security.page_logins import after_login
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.broker.server.logins import Logins
 from walrusmq.broker.server.mechanisms import PLAIN
 from walrusmq.broker.settings import Settings
-from walrusmq.runtime.address import is_loopback
-from walrusmq.runtime.lifecycle import Lifecycle
+from walrusmq.runtime.network.address import is_loopback
 
 NEEDS_CERTIFICATE = (
     b"This page needs a client certificate, the same as for Kafka clients. "

@@ -9,4 +9,6 @@
   ports, by the ``login_rules``.
 - ``encryption`` keeps the TLS files of all ports.
 - ``tracing`` times requests. ``http`` is a small HTTP server.
+
+A client's ``vicinity`` tells whether localhost leads it to this node.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import count
 from typing import NamedTuple, TypeVar
 
-from walrusmq.runtime.log_budget import shortened
+from walrusmq.runtime.limits.log_budget import shortened
 
 #: The limits for one connection. Beyond them, the topic or group that it used first is forgotten.
 MAX_TOPICS = 1000

@@ -9,13 +9,13 @@ import socket
 
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.server.ports import Port
-from walrusmq.runtime.address import address_text, is_loopback
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.sockets import has_hung_up, without_twin
+from walrusmq.broker.server.vicinity import Vicinity, locate_client
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.network.address import address_text, is_loopback
+from walrusmq.runtime.network.sockets import has_hung_up, without_twin
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing.clock import Clock
 from walrusmq.runtime.tls import channel_binding
-from walrusmq.runtime.vicinity import Vicinity, locate_client
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 LINGER_S = 0.5

@@ -40,10 +40,10 @@ from walrusmq.broker.server.request_memory import (
 from walrusmq.broker.server.response_writer import ResponseWriter, Slot
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.foreign import foreign_protocol
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget, LogInterval
-from walrusmq.runtime.sockets import set_low_water
+from walrusmq.runtime.limits.log_budget import LogBudget, LogInterval
+from walrusmq.runtime.network.sockets import set_low_water
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing.clock import Clock
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.login import Login

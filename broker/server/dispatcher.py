@@ -37,11 +37,11 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.runtime.background import import_missing
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import shortened
-from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.limits.log_budget import shortened
+from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.waits import Deferred
+from walrusmq.runtime.work.background import import_missing
 
 VERSION_SETTINGS = "api_version in kafka-python, api.version.request in librdkafka, Version in sarama"
 OUTDATED_ADVICE = f"update the client, and remove its setting for the broker's version ({VERSION_SETTINGS})"

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.listeners import client_ports, refuse_incomplete_tls, tls_setting
-from walrusmq.runtime.log_budget import LogInterval
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.runtime.tls.credentials import Credentials, TlsOptions

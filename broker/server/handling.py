@@ -16,8 +16,8 @@ from walrusmq.protocol.frames import request_header_version, response_header_ver
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.primitives import Array
 from walrusmq.protocol.schema import Schema, is_declared, schema_of
-from walrusmq.runtime.time_slicer import Steps
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.timing.waits import Deferred
 
 PRODUCE_KEY = 0
 FETCH_KEY = 1

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING
 
 from walrusmq._pickling import PicklableError
 from walrusmq.broker.server.ports import ACCEPT_BACKLOG, ANONYMOUS
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.sockets import LOCALHOST_IN_IPV4, bound_sockets, close_soon, has_closed, without_twin
-from walrusmq.runtime.tasks import Tasks, end_task
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.network.sockets import LOCALHOST_IN_IPV4, bound_sockets, close_soon, has_closed, without_twin
+from walrusmq.runtime.work.tasks import Tasks, end_task
 
 if TYPE_CHECKING:
     from walrusmq.runtime.tls.credentials import Credentials

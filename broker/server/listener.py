@@ -16,12 +16,12 @@ from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
 from walrusmq.metrics.counters import Metrics
-from walrusmq.runtime.awake_clock import AwakeClock
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.log_budget import LogBudget, LogInterval
-from walrusmq.runtime.sockets import IPV6_LOOPBACK, has_closed
-from walrusmq.runtime.tasks import aligned_delay_s, end_task
-from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
+from walrusmq.runtime.limits.log_budget import LogBudget, LogInterval
+from walrusmq.runtime.network.sockets import IPV6_LOOPBACK, has_closed
+from walrusmq.runtime.timing.awake_clock import AwakeClock
+from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.time_slicer import FIRST_S, TimeSlicer
+from walrusmq.runtime.work.tasks import aligned_delay_s, end_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.logins import Logins

@@ -21,18 +21,18 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.server.login_rules import KnownUsers, LoginRules
 from walrusmq.broker.server.mechanisms import OAUTHBEARER, PLAIN, Refused, ScramExchange
 from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime.background import FairThreads
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.fair_share import FairBudget
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.text.shell_commands import command
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.background import FairThreads
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.tokens import IssuerKeys

@@ -8,8 +8,8 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from walrusmq.runtime.address import HostPort
-from walrusmq.runtime.sockets import bound_socket, bound_sockets, close_soon
+from walrusmq.runtime.network.address import HostPort
+from walrusmq.runtime.network.sockets import bound_socket, bound_sockets, close_soon
 
 if TYPE_CHECKING:
     from walrusmq.runtime.tls.credentials import Credentials

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from walrusmq.runtime.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 MAX_CLIENTS = 100
 """Beyond this number, the client that was refused longest ago is forgotten."""

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from mmap import mmap
 from typing import Protocol, TypeVar
 
-from walrusmq.runtime.fair_share import FairBudget
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.runtime.system import system
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: All connections share one receive buffer: its content is handled before anything else is read.
 RECEIVE_BUFFER_BYTES = 1 << 20

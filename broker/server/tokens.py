@@ -23,8 +23,8 @@ from cryptography.x509 import load_pem_x509_certificate
 
 from walrusmq.broker.server.login_rules import TokenRules
 from walrusmq.broker.server.mechanisms import Refused
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.saved_text import read_text
+from walrusmq.runtime.text.saved_text import read_text
+from walrusmq.runtime.timing.clock import perf_counter
 
 logger = logging.getLogger("walrusmq.logins")
 

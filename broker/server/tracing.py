@@ -18,7 +18,7 @@ from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.limits.log_budget import LogBudget
 
 logger = logging.getLogger("walrusmq.slow_requests")
 

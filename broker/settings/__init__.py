@@ -25,7 +25,7 @@ from walrusmq.broker.settings.sources import (
     ours,
 )
 from walrusmq.broker.settings.value_types import LOOPBACK
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 __all__ = [
     "CONFIG_VARIABLE",

@@ -11,8 +11,8 @@ from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_sett
 from walrusmq.broker.settings.sources import AUTHORIZERS, KAFKAS_NAMES, MS_PER_UNIT, Setting, Source
 from walrusmq.broker.settings.value_types import ConfigType
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.sockets import is_wildcard
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import is_wildcard
 
 HostPort = tuple[str, int]
 

@@ -41,8 +41,8 @@ from walrusmq.broker.settings.value_types import (
     SecretText,
     Text,
 )
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.process import share_of_segments
+from walrusmq.runtime.limits.process import share_of_segments
+from walrusmq.runtime.network.address import Address
 
 #: A shorter ``cluster.secret`` could be brute-forced from one recorded handshake between nodes.
 LEAST_SECRET_CHARACTERS = 16

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol
 from walrusmq.broker.settings.sources import SettingError, Source, quote_text
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import PLAIN_SCHEMES, PROTOCOLS, NamedAddress
-from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, HostPort, is_ip_address
+from walrusmq.runtime.network.address import MAX_PORT, REGISTRY_PORT, Address, HostPort, is_ip_address
 
 PLAINTEXT = "PLAINTEXT"
 LISTEN = "listen"

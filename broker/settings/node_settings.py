@@ -44,7 +44,7 @@ from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.transaction_settings import TransactionSettings
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import HIDDEN, HiddenText, missing_codec
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 logger = logging.getLogger("walrusmq.settings")
 

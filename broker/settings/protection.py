@@ -14,8 +14,8 @@ from walrusmq.broker.settings import listeners as listening
 from walrusmq.broker.settings.listeners import GATEWAY, LISTEN, PLAINTEXT, PROTOCOL_MAP, Settings
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
 from walrusmq.broker.settings.sources import SettingError
-from walrusmq.runtime.address import Address, is_loopback
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.runtime.network.address import Address, is_loopback
+from walrusmq.runtime.text.saved_text import unquoted
 
 #: The settings that affect access control. An empty value for one of them never replaces a value from another source.
 GUARDS = re.compile(

@@ -9,7 +9,7 @@ from pathlib import PurePath
 from typing import Any
 
 from walrusmq.broker.settings.sources import ENVIRONMENT_PREFIX, MAX_SHOWN_CHARACTERS, SettingError, as_text, quote_text
-from walrusmq.runtime.saved_text import UnreadableText, read_text
+from walrusmq.runtime.text.saved_text import UnreadableText, read_text
 
 #: The limit for a file without its comment lines. All settings together take a quarter of it.
 MAX_CHARACTERS = 1 << 16

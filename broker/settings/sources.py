@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeVar, dataclass_transform
 from walrusmq.broker.settings.scopes import Measure, Scope
 from walrusmq.broker.settings.typed_values import WrongValue, plain_text
 from walrusmq.broker.settings.value_types import HIDDEN, Boolean, ConfigType, Integer, UrlText, ValueType
-from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
+from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, unquoted
 
 T = TypeVar("T")
 

@@ -13,7 +13,7 @@ from walrusmq.broker.settings.scopes import (
 )
 from walrusmq.broker.settings.sources import ours, section
 from walrusmq.broker.settings.value_types import HIDDEN, MAX_INT64, HiddenText, Integer, SecretText, Text, UrlText
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.runtime.text.saved_text import unquoted
 
 STORE_URL = UrlText(
     "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER, with no keys in it",

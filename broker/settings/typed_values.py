@@ -25,8 +25,8 @@ from walrusmq.broker.settings.value_types import (
     ValueType,
     WordList,
 )
-from walrusmq.runtime.address import address_text
-from walrusmq.runtime.saved_text import UnreadableText, expand_path
+from walrusmq.runtime.network.address import address_text
+from walrusmq.runtime.text.saved_text import UnreadableText, expand_path
 
 if TYPE_CHECKING:
     from fractions import Fraction

@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from typing import NamedTuple, Protocol
 
 from walrusmq.protocol.records.compression import Codec, CodecMissing
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 MAX_INT16 = 2**15 - 1
 MAX_INT32 = 2**31 - 1

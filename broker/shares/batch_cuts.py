@@ -11,7 +11,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.protocol.records.varints import read_varint
-from walrusmq.runtime.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 #: A batch below both sizes is sent whole: that costs less than cutting it.
 MIN_BYTES = 4096

@@ -43,8 +43,8 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.protocol.records.record_bytes import unpack, walk
 from walrusmq.protocol.records.scan import CorruptLog, scan_headers
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 from walrusmq.segments.log.producers import UNKNOWN_SENDER

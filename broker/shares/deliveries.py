@@ -21,9 +21,9 @@ from walrusmq.broker.shares.reading import Reader
 from walrusmq.broker.shares.sessions import MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import Counts, OffsetRun
 from walrusmq.protocol.errors import NotLeaderOrFollower
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.shares")
 

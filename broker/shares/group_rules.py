@@ -7,7 +7,7 @@ from functools import partial
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import group_configs
 from walrusmq.broker.shares.share_partition import MAX_WINDOW, Rules
-from walrusmq.runtime.iso_durations import parse_iso_duration_ms
+from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 

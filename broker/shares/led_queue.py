@@ -28,9 +28,9 @@ from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
     RequestTimedOut,
 )
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.sync.commit import Acknowledged, settles
 

@@ -18,6 +18,7 @@ from walrusmq.broker.coordination.state_log import StateLog, StateTopic
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.transactions import transaction as rules
 from walrusmq.broker.transactions.shard import Request, Rule, TransactionMemoryFull, TransactionShard
@@ -42,11 +43,10 @@ from walrusmq.protocol.errors import (
     TransactionAbortable,
     TransactionalIdNotFound,
 )
-from walrusmq.runtime.fair_share import FairBudget
-from walrusmq.runtime.log_budget import LogInterval
-from walrusmq.runtime.tasks import SharedWork, Tasks
-from walrusmq.runtime.time_slicer import Steps, batches
-from walrusmq.runtime.waits import Deadlines, Deferred
+from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.timing.time_slicer import Steps, batches
+from walrusmq.runtime.timing.waits import Deadlines, Deferred
+from walrusmq.runtime.work.tasks import SharedWork, Tasks
 
 logger = logging.getLogger("walrusmq.transactions")
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import DeleteTopic, RolloverSegment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.pacing.batcher import NodeBatcher
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.write_markers import (
@@ -26,10 +27,9 @@ from walrusmq.protocol.messages.internal.write_markers import (
     WriteMarkersResponse,
 )
 from walrusmq.protocol.records.markers import Marker, encode_marker
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.batcher import NodeBatcher
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 from walrusmq.segments.leader.transaction_admission import MARKER, is_late

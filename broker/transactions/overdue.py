@@ -27,9 +27,9 @@ from walrusmq.protocol.messages.internal.claim_transactions import (
     OpenInPartition,
 )
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker
-from walrusmq.runtime.clock import is_ahead
-from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.sync.commit import settles
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ from functools import partial
 
 from walrusmq.broker.coordination.effects import Alarm, Effect, OldConnection, Pause, Reply, Send, Write
 from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.transactions.transaction import (
     State,
     Transaction,
@@ -24,9 +25,8 @@ from walrusmq.broker.transactions.transaction import (
     transaction_record,
 )
 from walrusmq.protocol.errors import ConcurrentTransactions, KafkaError, PolicyViolation
-from walrusmq.runtime.clock import is_ahead
-from walrusmq.runtime.fair_share import FairBudget
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.transactions")
 

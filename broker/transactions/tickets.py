@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.broker.pacing.batcher import NodeBatcher
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     ConcurrentTransactions,
@@ -36,9 +37,8 @@ from walrusmq.protocol.messages.internal.issue_tickets import (
     TicketPartition,
     TicketQuestion,
 )
-from walrusmq.runtime.backoff import doubling_pauses_s
-from walrusmq.runtime.batcher import NodeBatcher
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.timing.backoff import doubling_pauses_s
+from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.transaction_admission import TICKET_MS, Origin, Ticket
 
 if TYPE_CHECKING:

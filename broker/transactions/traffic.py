@@ -19,10 +19,10 @@ from walrusmq.protocol.messages.internal.write_markers import WriteMarkersReques
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.lifecycle import Lifecycle
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
-    from walrusmq.runtime.lifecycle import Lifecycle
 
 
 class TransactionPeers:

@@ -17,9 +17,9 @@ from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError
-from walrusmq.runtime.address import Address, is_loopback
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.sockets import bound_socket, close_soon, has_closed
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.network.address import Address, is_loopback
+from walrusmq.runtime.network.sockets import bound_socket, close_soon, has_closed
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import Plaintext, TlsAcceptor
 

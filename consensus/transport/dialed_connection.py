@@ -41,9 +41,9 @@ from walrusmq.protocol.messages.internal import (
 )
 from walrusmq.protocol.messages.internal.ping import PingRequest
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.timing.waits import wake
 from walrusmq.runtime.tls import channel_binding
 from walrusmq.runtime.tls.handshakes import in_words
-from walrusmq.runtime.waits import wake
 
 NO_HELLO = "the connection was closed before the hello was answered (is this a node's internal.listen?)"
 logger = logging.getLogger("walrusmq.transport")

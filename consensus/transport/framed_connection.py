@@ -10,8 +10,8 @@ from typing import cast
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.framing import FrameReader
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.runtime.address import address_text
-from walrusmq.runtime.sockets import KEEPALIVE_PROBES, keep_alive
+from walrusmq.runtime.network.address import address_text
+from walrusmq.runtime.network.sockets import KEEPALIVE_PROBES, keep_alive
 from walrusmq.runtime.system import system
 
 logger = logging.getLogger("walrusmq.transport")

@@ -19,9 +19,9 @@ import stat
 from collections.abc import Collection
 
 from walrusmq.consensus.transport.secret import Role, Secret
-from walrusmq.runtime import shared_files
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.disk.whole_files import UNFINISHED
 from walrusmq.runtime.system import PLAIN, WARY, system
-from walrusmq.runtime.whole_files import UNFINISHED
 
 logger = logging.getLogger("walrusmq.transport")
 

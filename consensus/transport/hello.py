@@ -40,7 +40,7 @@ from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import FIRST_VERSION, HELLO_KEY, HELLO_PROOF_KEY, LAST_VERSION, Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError, HelloRequest, HelloResponse
 from walrusmq.protocol.messages.internal.hello_proof import HelloProofRequest, HelloProofResponse
-from walrusmq.runtime.address import MAX_HOST_LENGTH, Address
+from walrusmq.runtime.network.address import MAX_HOST_LENGTH, Address
 
 T = TypeVar("T")
 

@@ -16,9 +16,9 @@ from typing import Protocol
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import ConnectTimedOut, NotJoined, PortClosed, TransportError
 from walrusmq.protocol.messages.internal import Purpose
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing.backoff import Backoff
 
 logger = logging.getLogger("walrusmq.transport")
 

@@ -37,16 +37,16 @@ from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.awake_clock import AwakeClock
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.dialing import dial
-from walrusmq.runtime.resolver import resolve
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.dialing import dial
+from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.system import native
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.timing.awake_clock import AwakeClock
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import HandshakeAbandoned, TlsDialer
+from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.transport")
 

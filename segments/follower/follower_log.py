@@ -17,8 +17,8 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.header import TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.disk.whole_files import write_exactly
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.leader.partition import SLOW_WRITE_S
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
 from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES, RecoveryPoint

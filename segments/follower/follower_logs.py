@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog

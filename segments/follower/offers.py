@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.producer_files import write_producers

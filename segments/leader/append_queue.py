@@ -40,8 +40,8 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.header import parse_header
-from walrusmq.runtime.background import FairThreads
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work.background import FairThreads
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import (
     check_packed_batch,

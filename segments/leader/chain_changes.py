@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producer_files import save_producers

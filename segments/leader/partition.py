@@ -40,7 +40,7 @@ from walrusmq.protocol.records.header import (
     parse_header,
 )
 from walrusmq.protocol.records.markers import read_marker
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.leader.rollover_thresholds import IMMEDIATELY, MAX_ENTRIES, Thresholds
 from walrusmq.segments.leader.transaction_admission import Origin

@@ -19,7 +19,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.disk.whole_files import read_exactly
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
 from walrusmq.segments.log.transactions import Aborts
 from walrusmq.segments.reads.committed_reads import (

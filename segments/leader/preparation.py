@@ -25,7 +25,7 @@ from walrusmq.protocol.records.header import (
 from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, walk
 from walrusmq.protocol.records.skim import skim
 from walrusmq.protocol.records.varints import MAX_INT64, wrap_int64
-from walrusmq.runtime.background import Pace
+from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.log_config import LogConfig, TimestampType
 from walrusmq.segments.segment import NO_TIMESTAMP
 

@@ -14,9 +14,9 @@ from typing import TypeVar
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.tasks import all_of
-from walrusmq.runtime.waits import wake
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.waits import wake
+from walrusmq.runtime.work.tasks import all_of
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog

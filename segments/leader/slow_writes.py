@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from functools import partial
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import write_exactly
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.background import Background
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.leader.partition import SLOW_WRITE_S, Partition
 from walrusmq.segments.leader.transaction_admission import Origin

@@ -19,8 +19,8 @@ from walrusmq.protocol.records.compression import decompress
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.record_bytes import InvalidOffsetDeltas, Pause, walk
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.reads.readable_partition import ReadablePartition
 from walrusmq.segments.reads.reading import UnreadableRanges

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from struct import Struct
 
 from walrusmq.protocol.records.scan import Read
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import write_whole
 from walrusmq.segments.log.scanner import LogPlace, scan_log
 from walrusmq.segments.log.small_files import little_endian, read_derived, unwrap, wrap
 from walrusmq.segments.log.transactions import AbortFinder, Aborts, marker_at

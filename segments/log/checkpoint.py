@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from struct import Struct
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, remove_durably, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, remove_durably, write_whole
 from walrusmq.segments.log.partition_folder import CHECKPOINT, TOPIC_ID_BYTES, PartitionFolder
 from walrusmq.segments.log.small_files import read_derived, unwrap, wrap
 from walrusmq.segments.segment import OpenSegment

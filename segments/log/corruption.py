@@ -17,8 +17,8 @@ from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, opened, write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import UNFINISHED, opened, write_exactly
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
 from walrusmq.segments.log.scanner import LogPlace, header_at, scan_log
 

@@ -13,8 +13,15 @@ import re
 from collections import deque
 from collections.abc import Collection, Mapping
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import opened, read_whole, remove_durably, write_durably, write_exactly, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import (
+    opened,
+    read_whole,
+    remove_durably,
+    write_durably,
+    write_exactly,
+    write_whole,
+)
 
 logger = logging.getLogger("walrusmq.segments")
 

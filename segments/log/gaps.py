@@ -12,8 +12,8 @@ from array import array
 from bisect import bisect_left, bisect_right
 from struct import Struct
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole
 from walrusmq.segments.log.partition_folder import GAPS, LOG
 from walrusmq.segments.log.small_files import little_endian, unwrap, wrap
 from walrusmq.segments.segment import SealedSegment

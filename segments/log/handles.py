@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 
 
 class OpenFile:

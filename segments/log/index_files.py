@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from struct import Struct
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import write_exactly
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder
 from walrusmq.segments.log.small_files import little_endian, read_derived

@@ -21,9 +21,9 @@ from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.recovery_table import Verdict, judge
-from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.recovery_table import Verdict, judge
+from walrusmq.runtime.disk.whole_files import read_exactly, read_whole, write_exactly, write_whole
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, TOPIC_ID_BYTES, PartitionFolder
 from walrusmq.segments.log.small_files import is_whole_file, read_derived
 

@@ -9,7 +9,7 @@ from struct import Struct
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES, MIN_BATCH_LENGTH
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 
 WALK_BYTES = 4096
 """The size of one read. It covers the headers of all batches between two index entries."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 import logging
 from struct import Struct
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_durably
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, write_durably
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.partition_folder import FLOOR, LOG, PartitionFolder
 from walrusmq.segments.log.small_files import unwrap, wrap

@@ -9,8 +9,8 @@ from contextlib import suppress
 from dataclasses import replace
 from threading import Lock
 
-from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.watched_files import record_failed_append, unwatched
+from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.watched_files import record_failed_append, unwatched
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, write_checkpoint
 from walrusmq.segments.log.handles import LogFile, OpenFile

@@ -11,8 +11,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, read_whole, remove_if_present, write_exactly, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import UNFINISHED, read_whole, remove_if_present, write_exactly, write_whole
 from walrusmq.segments.log.set_aside import DELETE_ADVICE, path_aside
 from walrusmq.segments.segment import SealedSegment, merged_over
 

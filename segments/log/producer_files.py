@@ -12,8 +12,8 @@ from functools import partial
 from struct import Struct
 
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, write_whole
 from walrusmq.segments.log.corruption import scan_intact
 from walrusmq.segments.log.gaps import load_gaps
 from walrusmq.segments.log.open_log import OpenLog

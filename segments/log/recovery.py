@@ -16,9 +16,9 @@ from functools import partial
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.recovery_table import Verdict, judge
-from walrusmq.runtime.whole_files import opened, write_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.recovery_table import Verdict, judge
+from walrusmq.runtime.disk.whole_files import opened, write_exactly
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, read_checkpoint
 from walrusmq.segments.log.corruption import (

@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import Background, Pace
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import opened
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import opened
+from walrusmq.runtime.work.background import Background, Pace
 from walrusmq.segments.log.abort_files import read_aborts, write_aborts
 from walrusmq.segments.log.corruption import describe_missing, scan_intact
 from walrusmq.segments.log.gaps import load_gaps

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.journal_files import CREATED, OF_PRODUCERS, pack_entry, pack_log_id
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, PartitionFolder
 from walrusmq.segments.log.producer_files import producers_file

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import count
 
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 
 SET_ASIDE = "set-aside"
 """The folder's name. It is in the topics folder, beside the partitions' folders."""

@@ -12,8 +12,8 @@ from array import array
 from struct import Struct
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.whole_files import read_whole
+from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.whole_files import read_whole
 
 _HEAD = Struct("<4sHxxIQ")  # kind, version, CRC-32C of the payload, its size
 

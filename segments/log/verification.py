@@ -13,8 +13,8 @@ from collections.abc import Callable
 from functools import partial
 
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
 

@@ -15,7 +15,7 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import encode_batch
 from walrusmq.protocol.records.scan import CorruptLog, scan_headers
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.log_walk import find_batch
 from walrusmq.segments.log.sealed_log import SealedLog

@@ -17,9 +17,9 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.record_bytes import first_since, unpack
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import Background, Pace
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_exactly
+from walrusmq.runtime.work.background import Background, Pace
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes

@@ -13,7 +13,7 @@ from functools import partial
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import OffsetIndex

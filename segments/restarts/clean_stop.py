@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import opened
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import opened
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, write_clean_shutdown
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import logging
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import UNFINISHED, read_whole, write_whole
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict, judge
 from walrusmq.segments.stamps import Stamp, is_other_id, read_stamp, stamp, void_stamp

@@ -8,8 +8,8 @@ from contextlib import suppress
 from functools import partial
 
 from walrusmq.protocol.records.scan import CorruptLog, scan_headers
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import opened
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import opened
 from walrusmq.segments.log.checkpoint import read_clean_shutdown
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name

@@ -17,7 +17,7 @@ from functools import partial
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.legacy import MIN_BATCH_LENGTH
-from walrusmq.runtime.whole_files import opened
+from walrusmq.runtime.disk.whole_files import opened
 from walrusmq.segments.leader.sealing import finish, max_timestamp_offset
 from walrusmq.segments.log.offset_floors import raise_floor, read_floor
 from walrusmq.segments.log.open_log import OpenLog

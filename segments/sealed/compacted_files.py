@@ -19,9 +19,9 @@ from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_head
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import batch_keys
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_exactly, write_exactly, write_whole
+from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
 from walrusmq.segments.log.corruption import SECTOR_BYTES, describe_missing, scan_intact
 from walrusmq.segments.log.gaps import Gaps, encode_gaps, load_gaps

@@ -15,8 +15,8 @@ from contextlib import ExitStack, closing
 from functools import partial
 from typing import NamedTuple
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole
 from walrusmq.segments.log.gaps import Gaps, decode_any_gaps
 from walrusmq.segments.log.partition_folder import CHECKPOINT, GAPS, LOG, PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace

@@ -10,9 +10,9 @@ from typing import NamedTuple
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.disk.whole_files import read_exactly
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace, read_from, scan_log

@@ -13,9 +13,9 @@ from itertools import islice
 
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
-from walrusmq.runtime.background import Pace
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import opened, read_exactly, write_exactly, write_whole
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import opened, read_exactly, write_exactly, write_whole
+from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.corruption import ByteRange, remove_ranges
 from walrusmq.segments.log.gaps import Gaps, decode_gaps, load_gaps

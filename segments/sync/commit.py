@@ -28,9 +28,9 @@ from functools import partial
 from queue import Empty, SimpleQueue
 
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work.background import Background
 from walrusmq.segments.counters import RecentSyncs, StoreCounters
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
 from walrusmq.segments.log.segment_start import SegmentStart

@@ -23,12 +23,12 @@ from functools import partial
 from threading import Lock
 from typing import TypeVar
 
-from walrusmq.runtime.background import Background
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.recovery_table import judge
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.recovery_table import judge
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.corruption import ByteRange, copy_out
 from walrusmq.segments.log.expected_files import ExpectedFiles
 from walrusmq.segments.log.journal_files import (

@@ -14,8 +14,8 @@ from functools import partial
 from operator import call
 from typing import TypeVar
 
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_exactly
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog

@@ -14,7 +14,7 @@ from support.timing.clocks import pausable
 from support.waiting import until
 
 from walrusmq.broker.assembly import draining
-from walrusmq.runtime import disk_space
+from walrusmq.runtime.disk import disk_space
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.slow

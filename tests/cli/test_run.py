@@ -16,7 +16,7 @@ from support.processes.broker_process import free_port
 from support.waiting import eventually
 
 from walrusmq.cli import main
-from walrusmq.runtime.guarded_command import _start_guard
+from walrusmq.runtime.work.guarded_command import _start_guard
 
 LIMIT_S = 60
 PRINTS_VARIABLES = "import json, os; print(json.dumps(dict(os.environ)), flush=True); raise SystemExit(int(input()))"

@@ -135,7 +135,7 @@ is_late = False
 """
 NO_THREADS_AT_EXIT = """
 import asyncio, socket, threading
-from walrusmq.runtime.resolver import resolve
+from walrusmq.runtime.network.resolver import resolve
 
 def refuse(thread):
     raise RuntimeError("can't create new thread at interpreter shutdown")

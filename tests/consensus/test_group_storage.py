@@ -13,7 +13,7 @@ from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.log_file import file_name
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, HardState, Snapshot
 from walrusmq.consensus.storage import FILE_NAME, save_hard_state
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 FOLDER = "/data/metadata"
 HARD_STATE = f"{FOLDER}/{FILE_NAME}"

@@ -24,7 +24,7 @@ from walrusmq.consensus.errors import (
 )
 from walrusmq.consensus.proposals import MAX_WAITING_PROPOSALS
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.runtime.time_slicer import SLICE_S
+from walrusmq.runtime.timing.time_slicer import SLICE_S
 
 pytestmark = pytest.mark.timeout(20)
 

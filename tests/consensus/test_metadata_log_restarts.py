@@ -17,7 +17,7 @@ from support.seeds import seeds
 
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 pytestmark = pytest.mark.timeout(20)
 

@@ -9,7 +9,7 @@ from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.consensus.state_machine import StateMachine
 from walrusmq.protocol.errors import InvalidRequest, KafkaError
-from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
+from walrusmq.runtime.timing.time_slicer import SLICE_S, TimeSlicer
 
 STEPS = 10
 

@@ -37,7 +37,7 @@ MODULES = {
     "segments": "lease",
     "metrics": "catalogue",
     "protocol": "error_codes",
-    "runtime": "fair_share",
+    "runtime": "text.plurals",
 }
 """One module from each folder."""
 PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client", "runtime": "walrusmq/runtime"}
@@ -53,7 +53,7 @@ def tree(tmp_path: Path) -> Path:
     """A copy of the sources and the contracts that a test can modify."""
     for name in FOLDERS:
         shutil.copytree(ROOT / name, tmp_path / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    shutil.copy(ROOT / ".importlinter", tmp_path)
     return tmp_path
 
 
@@ -72,7 +72,7 @@ def test_the_code_satisfies_the_contracts(tree: Path) -> None:
 def test_each_upward_or_sideways_import_is_caught(tree: Path) -> None:
     arrows = [(folder, other) for folder in MODULES for other in MODULES if other not in {folder, *MAY_IMPORT[folder]}]
     for folder, other in arrows:
-        source = tree / PLACES.get(folder, folder) / f"{MODULES[folder]}.py"
+        source = tree / PLACES.get(folder, folder) / f"{MODULES[folder].replace('.', '/')}.py"
         source.write_text(f"{source.read_text()}\nimport walrusmq.{other}.{MODULES[other]}\n")
     done = lint(tree)
     assert done.returncode == 1

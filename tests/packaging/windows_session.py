@@ -13,7 +13,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
-from walrusmq.runtime import shared_files
+from walrusmq.runtime.disk import shared_files
 
 WALRUSMQ = (sys.executable, "-m", "walrusmq")
 LIMIT_S = 120

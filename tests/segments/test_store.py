@@ -29,7 +29,7 @@ from support.segments.segment_stores import (
 from support.waiting import until
 
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.system import system
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import Durability, LogConfig

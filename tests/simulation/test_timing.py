@@ -25,7 +25,7 @@ from walrusmq.client.access import DEFAULT
 from walrusmq.client.network.connection import Connection
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition
-from walrusmq.runtime.waits import DEADLINE_GRAIN_S
+from walrusmq.runtime.timing.waits import DEADLINE_GRAIN_S
 
 pytestmark = pytest.mark.slow
 

@@ -19,8 +19,8 @@ from walrusmq.cli.dev.command import MAX_NODES
 from walrusmq.cli.dev.stored_addresses import LOOPBACK, MAX_PORT, STEP
 from walrusmq.cli.output.terminal import SIGNALLED
 from walrusmq.cli.parsing.commands import Failed, command, report
-from walrusmq.runtime.address import BOOTSTRAP_VARIABLES, REGISTRY_PORT
-from walrusmq.runtime.guarded_command import run_guarded
+from walrusmq.runtime.network.address import BOOTSTRAP_VARIABLES, REGISTRY_PORT
+from walrusmq.runtime.work.guarded_command import run_guarded
 
 if TYPE_CHECKING:
     from walrusmq.testing import Broker, Cluster

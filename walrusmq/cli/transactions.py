@@ -13,10 +13,11 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TransactionDescription
@@ -62,7 +63,7 @@ async def list_transactions(shows_all: bool, as_json: bool, bootstrap: Servers) 
         ]
         show_table(("TRANSACTIONAL ID", "STATE", "OPEN FOR", "TIMEOUT", "TOPICS"), rows)
     elif states and not shows_all:
-        click.echo(f"No transaction is open. --all shows {count(len(states), 'transactional id')}.", err=True)
+        click.echo(f"No transaction is open. --all shows {counted(len(states), 'transactional id')}.", err=True)
     else:
         click.echo("There are no transactions.", err=True)
 

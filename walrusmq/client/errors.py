@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from walrusmq._pickling import PicklableError
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 T = TypeVar("T")
 

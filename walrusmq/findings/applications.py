@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, Remark, warning
 from walrusmq.findings.load import overloaded_nodes
-from walrusmq.findings.wording import command, count, duration_text, roughly, some_of
+from walrusmq.findings.wording import command, duration_text, roughly
 from walrusmq.protocol.messages.clients import ClientReport
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
+from walrusmq.runtime.text.plurals import counted, some_of
 
 if TYPE_CHECKING:
     from walrusmq.findings.stuck_groups import StuckGroup
@@ -208,7 +209,7 @@ def unchecked_groups(reports: Sequence[ClientReport]) -> list[Finding]:
     if not left_out:
         return []
 
-    what = f"{count(left_out, 'group')} weren't checked for progress, because there are too many offsets"
+    what = f"{counted(left_out, 'group')} weren't checked for progress, because there are too many offsets"
     return [warning(what, LIST_GROUPS)]
 
 
@@ -232,4 +233,4 @@ def long_transactions(transactions: Iterable[OpenTransaction]) -> list[Finding]:
 def _rest(number: int, thing: str, advice: str) -> list[Finding]:
     if not number:
         return []
-    return [warning(f"there {'is' if number == 1 else 'are'} {count(number, f'more {thing}')}", advice)]
+    return [warning(f"there {'is' if number == 1 else 'are'} {counted(number, f'more {thing}')}", advice)]

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 from walrusmq.findings.finding import Finding, ok, problem, warning
 from walrusmq.findings.placement import misplaced_topics, moves, racks, uneven_data, uneven_shares
-from walrusmq.findings.wording import command, count, some_of
+from walrusmq.findings.wording import command
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
@@ -15,7 +15,8 @@ from walrusmq.protocol.messages.describe_cluster import (
     NodeDetails,
     ReplicaDetails,
 )
-from walrusmq.runtime.address import address_text
+from walrusmq.runtime.network.address import address_text
+from walrusmq.runtime.text.plurals import counted, some_of
 
 UP = ("live", "draining")
 """The states of nodes that serve clients."""
@@ -71,7 +72,7 @@ def _lost_majority(voters: list[NodeDetails]) -> Finding:
         )
 
     return problem(
-        f"the cluster takes no records: it needs a majority of its {count(len(voters), 'voter')}, "
+        f"the cluster takes no records: it needs a majority of its {counted(len(voters), 'voter')}, "
         f"and these are down: {down}",
         "start the nodes that are down. If their disks are lost, stop a node that has kept its disk, and run "
         "`walrusmq node recover` on its folder. The others then join with empty folders, and without node.id",
@@ -200,7 +201,7 @@ def single_copies(cluster: DescribeClusterResponse) -> list[Finding]:
         return []
 
     total = cluster.copies.single_copy_topic_count
-    what = f"{count(total, 'topic')} {'has' if total == 1 else 'have'} only one copy: {some_of(names, total)}"
+    what = f"{counted(total, 'topic')} {'has' if total == 1 else 'have'} only one copy: {some_of(names, total)}"
 
     advice = f"one lost disk loses records. Run {command('topics alter', names[0], '--replicas', str(USUAL_REPLICAS))}"
     if total > 1:
@@ -228,7 +229,7 @@ def replicas_warning(removed: NodeDetails, cluster: DescribeClusterResponse) -> 
 
     names = f" ({some_of(topics.names, topics.total)})" if topics.names else ""
     return (
-        f"with {count(left, 'node')} left, {count(topics.total, 'topic')} will have fewer replicas than asked for"
+        f"with {counted(left, 'node')} left, {counted(topics.total, 'topic')} will have fewer replicas than asked for"
         f"{names}. Writes are then acknowledged by the replicas that remain, even below min.insync.replicas"
     )
 
@@ -241,12 +242,12 @@ def versions(cluster: DescribeClusterResponse) -> list[Finding]:
     """Check that all nodes run the same version."""
     found = sorted({node.version for node in cluster.details if node.version})
     if not found:
-        return [ok(f"{count(len(cluster.details), 'broker')} (not WalrusMQ)")]
+        return [ok(f"{counted(len(cluster.details), 'broker')} (not WalrusMQ)")]
 
     if len(found) > 1:
         return [warning(f"nodes run different versions: {', '.join(found)}", "update the older ones")]
 
-    return [ok(f"{count(len(cluster.details), 'node')} of version {found[0]}")]
+    return [ok(f"{counted(len(cluster.details), 'node')} of version {found[0]}")]
 
 
 def feature_level(cluster: DescribeClusterResponse) -> list[Finding]:
@@ -306,10 +307,10 @@ def outage(copies: ReplicaDetails) -> str:
     """Describe the partitions that can't be written and the segments that can't be read. Empty if there are none."""
     parts = []
     if copies.unwritable_partitions:
-        parts.append(f"{count(copies.unwritable_partitions, 'partition')} can't be written")
+        parts.append(f"{counted(copies.unwritable_partitions, 'partition')} can't be written")
 
     if unreadable := copies.unreadable_segments + copies.partitions_without_leader:
-        parts.append(f"{count(unreadable, 'segment')} can't be read")
+        parts.append(f"{counted(unreadable, 'segment')} can't be read")
 
     return ", and ".join(parts)
 
@@ -319,10 +320,10 @@ def shortage(copies: ReplicaDetails) -> str:
     parts = []
     partitions = copies.under_replicated_partitions - copies.unwritable_partitions
     if partitions > 0:
-        parts.append(count(partitions, "partition"))
+        parts.append(counted(partitions, "partition"))
 
     if segments := copies.under_replicated_segments:
-        parts.append(f"{count(segments, 'sealed segment')} ({copies.repair_bytes / 2**20:,.1f} MiB to copy)")
+        parts.append(f"{counted(segments, 'sealed segment')} ({copies.repair_bytes / 2**20:,.1f} MiB to copy)")
 
     return f"copies are missing for {' and '.join(parts)}" if parts else ""
 

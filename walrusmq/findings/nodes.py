@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from walrusmq.findings.finding import Finding, ok, problem, warning
-from walrusmq.findings.wording import count
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, PortSecurity
-from walrusmq.runtime.disk_space import FULL_BYTES, DiskSpace
+from walrusmq.runtime.disk.disk_space import FULL_BYTES, DiskSpace
+from walrusmq.runtime.text.plurals import counted
 
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With a larger difference, timestamps and retention differ visibly from node to node."""
@@ -53,7 +53,7 @@ def about_node(node: NodeFacts) -> list[Finding]:
     findings += [problem(f"node {node_id}: {what}", "the node's log says more") for what in node.problems]
 
     if node.set_aside_count:
-        what = f"node {node_id} has set aside {count(node.set_aside_count, 'damaged or unknown file')}"
+        what = f"node {node_id} has set aside {counted(node.set_aside_count, 'damaged or unknown file')}"
         advice = "its log says whether records are lost. Check each file in topics/set-aside, and then delete it"
         findings.append(warning(what, advice))
 

@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Iterable
 
 from walrusmq.findings.finding import Finding, ok, warning
-from walrusmq.findings.wording import command, count, printable, some_of
+from walrusmq.findings.wording import command, printable
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, UnevenShare
+from walrusmq.runtime.text.plurals import counted, some_of
 
 BALANCING_LEVEL = Feature.BALANCED_PLACEMENT.level
 SAFE_RACKS = 3
@@ -70,7 +71,7 @@ def _only_in_one_rack(cluster: DescribeClusterResponse) -> list[Finding]:
     if not cluster.copies.segments_in_one_rack:
         return []
 
-    what = f"{count(cluster.copies.segments_in_one_rack, 'segment')} would lose all copies with one rack"
+    what = f"{counted(cluster.copies.segments_in_one_rack, 'segment')} would lose all copies with one rack"
     if names := cluster.copies.placement.racks_with_all_copies:
         what += f": {', '.join(map(printable, names))}"
     if _is_balancing(cluster):
@@ -81,7 +82,7 @@ def _only_in_one_rack(cluster: DescribeClusterResponse) -> list[Finding]:
 def _writes_without(rack: str, cluster: DescribeClusterResponse, rack_count: int) -> list[Finding]:
     voters = Counter(node.rack for node in cluster.details if node.is_voter)
     if 2 * voters[rack] >= voters.total():
-        share = f"{voters[rack]} of {count(voters.total(), 'voter')}"
+        share = f"{voters[rack]} of {counted(voters.total(), 'voter')}"
         what = f"rack {printable(rack)} has {share}: without it, nothing can be written"
         return [warning(what, _advice_on_voters(cluster, rack_count))]
 
@@ -89,7 +90,7 @@ def _writes_without(rack: str, cluster: DescribeClusterResponse, rack_count: int
     needed = cluster.copies.placement.most_min_insync
     if others < needed:
         what = f"without rack {printable(rack)}, topics with min.insync.replicas={needed} can't be written"
-        return [warning(what, f"add {count(needed - others, 'node')} outside of it, or lower that setting")]
+        return [warning(what, f"add {counted(needed - others, 'node')} outside of it, or lower that setting")]
     return []
 
 
@@ -101,7 +102,7 @@ def _advice_on_voters(cluster: DescribeClusterResponse, rack_count: int) -> str:
 
     additions = Counter(cluster.copies.placement.racks_to_grow)
     if additions:
-        steps = [f"{count(number, 'node')} to rack {printable(rack)}" for rack, number in additions.items()]
+        steps = [f"{counted(number, 'node')} to rack {printable(rack)}" for rack, number in additions.items()]
         return f"add {' and '.join(steps)}. The voters then change by themselves"
     return "the voters change by themselves once all nodes are up"
 
@@ -114,7 +115,7 @@ def removal_warning(removed: NodeDetails, nodes: Iterable[NodeDetails]) -> str:
 
     return (
         f"node {removed.node_id} is the last in rack {printable(removed.rack)}. "
-        f"With {count(len(left), 'rack')} left, losing one can stop the cluster"
+        f"With {counted(len(left), 'rack')} left, losing one can stop the cluster"
     )
 
 
@@ -230,7 +231,7 @@ def still_to_move(cluster: DescribeClusterResponse) -> str:
     partitions, size_bytes = to_move(cluster)
     parts = []
     if partitions:
-        parts.append(count(partitions, "partition"))
+        parts.append(counted(partitions, "partition"))
     if size_bytes:
         parts.append(f"{max(0.1, size_bytes / 2**20):,.1f} MiB of sealed segments")
     return f"still to move: {' and '.join(parts)}" if parts else ""

@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from walrusmq.runtime.plurals import counted
-from walrusmq.runtime.plurals import some_of as some_of
-from walrusmq.runtime.shell_commands import command as command
+from walrusmq.runtime.text.shell_commands import command as command
 
 SECONDS_PER_UNIT = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
-
-count = counted
 
 
 def roughly(seconds: float) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any, NamedTuple
 
-from walrusmq.runtime.bounded_dict import BoundedDict
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.schema import Problem, Schema
 

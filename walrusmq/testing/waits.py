@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, TypeVar, overload
 
 from walrusmq.client.records import Record
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.testing.errors import Unreachable, cut, shown
 from walrusmq.testing.polling import BROKER_CALLS, POLL_S, Polling
 from walrusmq.testing.process.unpatched import InThread, running_library, sleep

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import pytest
 
-from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT
+from walrusmq.runtime.network.address import MAX_PORT, REGISTRY_PORT
 from walrusmq.testing.arguments import arguments_from_text
 from walrusmq.testing.broker import Broker, stand_in
 
@@ -109,7 +109,7 @@ def _serve(port: int, registry_port: int | None, settings: dict[str, Any], clean
 
 def _check_is_free_in_ipv6(port: int) -> None:
     """Raise if another server has the port on ::1, where tests that connect to ``localhost`` would reach it."""
-    from walrusmq.runtime.sockets import IPV6_LOOPBACK, bound_socket
+    from walrusmq.runtime.network.sockets import IPV6_LOOPBACK, bound_socket
 
     try:
         bound_socket(IPV6_LOOPBACK, port).close()

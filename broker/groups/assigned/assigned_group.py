@@ -34,7 +34,7 @@ from walrusmq.protocol.errors import (
     NotCoordinator,
     UnreleasedInstanceId,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The heartbeat interval after a change. In a stable group, the interval keeps doubling up to the configured value.
 QUICK_INTERVAL_MS = 100

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: If members subscribe to different topics, moving one partition can enable another move. A few passes find nearly all.
 MAX_BALANCING_PASSES = 10

@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.consumer_group_records import (
     ConsumerGroupMetadataValue,
     TopicPartitions,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 CONSUMER_KEYS = (ConsumerGroupMetadataKey, ConsumerGroupMemberMetadataKey, ConsumerGroupCurrentMemberAssignmentKey)
 

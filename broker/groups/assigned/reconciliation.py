@@ -18,7 +18,7 @@ from walrusmq.broker.groups.assigned.consumer_members import (
 )
 from walrusmq.broker.groups.assigned.targets import Target
 from walrusmq.protocol.errors import FencedMemberEpoch, IllegalGeneration, KafkaError, StaleMemberEpoch
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 Owned = Set[PartitionId] | None
 """The partitions that a member says it has. None if it doesn't say."""

@@ -17,7 +17,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.classic.generations import TOO_LARGE
 from walrusmq.broker.groups.offsets import GROUP_RECORDS
 from walrusmq.protocol.errors import CoordinatorNotAvailable, GroupMaxSizeReached, KafkaError
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The limit on the requests that wait for a round in one group.
 MAX_WAITING = 10_000

@@ -11,8 +11,8 @@ from operator import xor
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.image_state import ImageState
-from walrusmq.runtime.patterns import compile_pattern
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.broker.re2.patterns import compile_pattern
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: How many topic changes are remembered. A pattern that has missed more is tested against all topics again.
 MAX_REMEMBERED_CHANGES = 1000

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from walrusmq.broker.groups.assigned.assignors import Assignor, PartitionId, Subscriber
 from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, ConsumerRoster, Seat
 from walrusmq.broker.groups.assigned.subscriptions import Resolver, TopicChanges
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: A new group's epoch. Members join with epoch 0, so no target may have that.
 FIRST_EPOCH = 1

@@ -27,7 +27,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 
 def join(

@@ -30,7 +30,7 @@ from walrusmq.protocol.errors import (
     StaleMemberEpoch,
 )
 from walrusmq.protocol.messages.group_records import GroupMetadataValue
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: How long a live client may wait before it connects again: librdkafka's ``reconnect.backoff.max.ms``. The Java client
 #: reconnects sooner.

@@ -21,6 +21,7 @@ from walrusmq.broker.groups.assigned.reconciliation import Owned, check_heartbea
 from walrusmq.broker.groups.assigned.rounds import Request
 from walrusmq.broker.groups.assigned.subscriptions import Subscription, Viewer
 from walrusmq.broker.groups.consumer.consumer_group import Connection, ConsumerGroup
+from walrusmq.broker.re2.patterns import InvalidPattern, compile_pattern
 from walrusmq.protocol.errors import (
     InvalidRegularExpression,
     InvalidRequest,
@@ -35,8 +36,7 @@ from walrusmq.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatResponse,
     TopicPartitions,
 )
-from walrusmq.runtime.patterns import InvalidPattern, compile_pattern
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: In a heartbeat: the rebalance timeout hasn't changed.
 UNCHANGED = -1

@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.consumer_protocol import (
     TopicPartition,
 )
 from walrusmq.protocol.messages.group_records import GroupMetadataValue, MemberMetadata
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: Later versions of the consumer protocol only add fields at the end.
 LATEST_VERSION = 3

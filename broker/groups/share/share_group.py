@@ -33,7 +33,7 @@ from walrusmq.broker.groups.share.share_state import (
     Update,
 )
 from walrusmq.protocol.errors import GroupIdNotFound, KafkaError, NonEmptyGroup, UnknownTopicId
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: One request alters or removes at most this many states. Their records fit into a batch, however long the group's id.
 STATES_PER_REQUEST = 200

@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.share_group_records import (
     ShareStateValue,
     TopicPartitions,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 _identity = attrgetter("rack_id", "client_id", "client_host", "subscription")
 _position = attrgetter("epoch", "previous_epoch", "assigned")

@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.share_group_heartbeat import (
     ShareGroupHeartbeatResponse,
     TopicPartitions,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The length of a UUID. As in Kafka, a member with a longer id couldn't fetch.
 MAX_MEMBER_ID_LENGTH = 36

@@ -10,7 +10,7 @@ from walrusmq.broker.handlers.cluster_view.loopback import choose_address
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.settings.listeners import complete_address
-from walrusmq.runtime.address import HostPort
+from walrusmq.runtime.network.address import HostPort
 
 NO_CONTROLLER = -1
 

@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage
 from walrusmq.protocol.errors import CoordinatorLoadInProgress
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.rollover_reason import RolloverReason
 
 MAX_WAIT_S = 0.8

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.server.vicinity import Vicinity
 from walrusmq.broker.settings.listeners import UNKNOWN, complete_address
-from walrusmq.runtime.address import Address, HostPort, address_text, is_loopback
-from walrusmq.runtime.sockets import is_wildcard
-from walrusmq.runtime.vicinity import Vicinity
+from walrusmq.runtime.network.address import Address, HostPort, address_text, is_loopback
+from walrusmq.runtime.network.sockets import is_wildcard
 
 logger = logging.getLogger("walrusmq.connection")
 

@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.placement.survey import Survey, survey
 from walrusmq.broker.replication.failover_end import is_enough, members_of
-from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import STORE, SealedSegment
 

@@ -33,7 +33,7 @@ from walrusmq.broker.server.handling import (
 )
 from walrusmq.protocol.acls import CLUSTER_NAME, Operation, ResourceType
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
-from walrusmq.runtime.time_slicer import Steps, run_to_end
+from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
 READ = Operation.READ
 WRITE = Operation.WRITE

@@ -13,7 +13,7 @@ from typing import Any
 
 from walrusmq.protocol.primitives import Array, Int32, String
 from walrusmq.protocol.schema import Field, is_declared, schema_of
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The fields that identify an item. They have the same name in requests and responses. ``producer_id`` is copied too,
 #: unless the response assigns a new id. Such a response is recognized by its ``producer_epoch`` field.

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import TypeVar
 
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 #: The limit on strings and bytes in a response: less than the 100 MB that librdkafka accepts by default
 #: (receive.message.max.bytes).

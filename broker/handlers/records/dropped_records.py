@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Context
     from walrusmq.protocol.errors import KafkaError
     from walrusmq.protocol.messages.produce import TopicProduceData
-    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps
 
 
 def records_in(batch: memoryview | bytes | None) -> int:

@@ -32,7 +32,7 @@ from walrusmq.protocol.messages.fetch import (
     PartitionData,
 )
 from walrusmq.protocol.packed import EncodedElement
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.follower.consumer_reads import FollowedPartition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_on, read_records

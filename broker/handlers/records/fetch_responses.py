@@ -25,7 +25,7 @@ from walrusmq.protocol.messages.fetch import (
     LeaderIdAndEpoch,
     NodeEndpoint,
 )
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 16

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.handlers.records.subscription import PartitionKey, Subscription, TopicKey, WantedPartition
 from walrusmq.protocol.errors import FetchSessionIdNotFound, FetchSessionTopicIdError, InvalidFetchSessionEpoch
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 
 if TYPE_CHECKING:
     from walrusmq.protocol.messages.fetch import FetchPartition, PartitionData

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.topics import MAX_NAME_LENGTH
 from walrusmq.protocol.packed import PackedArray
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer, batches
+from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer, batches
 
 if TYPE_CHECKING:
     from walrusmq.protocol.messages.fetch import FetchPartition, FetchTopic

@@ -5,7 +5,7 @@ from __future__ import annotations
 from walrusmq.broker.handlers.context import Context, audit_logger
 from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
-from walrusmq.runtime.log_budget import shortened
+from walrusmq.runtime.limits.log_budget import shortened
 
 
 def who(context: Context) -> str:

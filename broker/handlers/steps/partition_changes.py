@@ -9,7 +9,7 @@ from typing import Protocol
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut, UnknownTopicOrPartition
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.timing.time_slicer import batches
 
 CHANGES_AT_ONCE = 20
 """How many partitions are changed at a time. Each change may briefly hold up the partition's producers."""

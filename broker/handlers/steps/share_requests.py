@@ -17,7 +17,7 @@ from walrusmq.protocol.errors import ErrorCode, InvalidRecordState, InvalidReque
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.sync.commit import settles
 
 T = TypeVar("T")

@@ -17,7 +17,7 @@ from walrusmq.consensus.transport.errors import SecretNeeded, WrongSecret
 from walrusmq.consensus.transport.generated_secret import GeneratedSecret
 from walrusmq.consensus.transport.hello import AcceptorHello, DialerHello, HelloIdentity
 from walrusmq.protocol.messages.internal import Purpose
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 ACLS = {"authorizer": "standard"}
 

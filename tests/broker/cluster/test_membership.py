@@ -17,7 +17,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 NODE_ID = 3
 ENOUGH_CHECKS = 2 * membership.MAX_CHECKS_BETWEEN

@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.cli.produce.record_dumps import DumpReader
 from walrusmq.cli.storage.dump import dump
 from walrusmq.consensus.errors import Outvoted
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.restarts.folder_use import FolderStamps
 
 pytestmark = pytest.mark.slow

@@ -17,7 +17,7 @@ from support.waiting import until
 from walrusmq.broker.cluster import peer_names
 from walrusmq.broker.cluster.membership import controller_in
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
 

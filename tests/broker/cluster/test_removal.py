@@ -12,7 +12,7 @@ from walrusmq.broker.metadata.commands import EndSession, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage, NodeNotRegistered
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 
 def members(*voters: int, learners: tuple[int, ...] = ()) -> Configuration:

@@ -20,7 +20,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 
 @pytest.fixture

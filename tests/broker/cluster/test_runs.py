@@ -16,7 +16,7 @@ from support.waiting import until
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import EndSession, Loss
 from walrusmq.broker.node import Node
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 pytestmark = pytest.mark.slow
 

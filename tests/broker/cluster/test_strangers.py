@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRe
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 from walrusmq.protocol.messages.internal.raft_messages import RaftMessagesResponse
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 STRANGER = 4711
 GUEST = 2

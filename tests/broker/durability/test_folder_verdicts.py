@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.cli.nodes.recover import recover
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.restarts.folder_use import FolderStamps
 from walrusmq.segments.restarts.verdict import Finding
 

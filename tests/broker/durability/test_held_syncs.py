@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOf
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime.waits import DEADLINE_GRAIN_S
+from walrusmq.runtime.timing.waits import DEADLINE_GRAIN_S
 
 LATEST = -1
 ROUND_TRIPS = 20

@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import NotCoordinator
 from walrusmq.protocol.records.batch import Record
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.leader.transaction_admission import Origin, Ticket
 
 GROUPS = ("g", "h")

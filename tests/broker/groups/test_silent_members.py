@@ -11,7 +11,7 @@ from support.waiting import until
 from support.wire.group_members import loaded, make_coordinator, stable_member
 
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 TOPIC = ["topic-1"]
 both_protocols = pytest.mark.parametrize("kind", [Consumer, ClassicConsumer])

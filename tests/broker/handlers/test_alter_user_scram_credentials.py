@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.alter_user_scram_credentials import (
 )
 from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 
 def upsertion(name, **given):

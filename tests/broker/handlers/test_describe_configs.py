@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.describe_configs import (
     DescribeConfigsResourceResult,
     DescribeConfigsResult,
 )
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 TOPIC, NODE = 2, 4
 TOPIC_SOURCE, START_SOURCE, DEFAULT_SOURCE = 1, 4, 5

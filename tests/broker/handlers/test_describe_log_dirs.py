@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResult,
 )
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.rollover_reason import RolloverReason
 
 BATCH = batch_of(b"x" * 100, b"y")

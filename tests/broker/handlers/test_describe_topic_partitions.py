@@ -14,7 +14,7 @@ from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIO
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
-from walrusmq.runtime import time_slicer
+from walrusmq.runtime.timing import time_slicer
 
 Page = tuple[list[tuple[str, int, list[int]]], tuple[str, int] | None]
 

@@ -34,7 +34,7 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.rollover_reason import RolloverReason
 
 NEW_TOPIC_ID = bytes(range(16))

@@ -23,7 +23,7 @@ from walrusmq.broker.data_folder import (
     NodeIdentity,
     new_cluster_id,
 )
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 OTHER_CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
@@ -31,7 +31,7 @@ OTHER_CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
 HOLD = """
 import sys
 from walrusmq.broker.data_folder import DataFolder
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 DataFolder(sys.argv[1], OsFiles()).open(None, None)
 print("held", flush=True)
 sys.stdin.read()

@@ -26,7 +26,7 @@ from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
-from walrusmq.runtime.waits import DEADLINE_GRAIN_S
+from walrusmq.runtime.timing.waits import DEADLINE_GRAIN_S
 
 STARTS = 100
 START_S = 0.150

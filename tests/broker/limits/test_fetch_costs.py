@@ -12,7 +12,7 @@ from walrusmq.broker.handlers.records.fetch_sessions import FetchSessions
 from walrusmq.broker.server.response_writer import REFILL_BYTES
 from walrusmq.protocol.errors import ErrorCode, FetchSessionIdNotFound
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 
 async def test_the_last_entry_wins_for_a_duplicate_partition(tmp_path: Path) -> None:

@@ -13,8 +13,8 @@ from support.wire.reading import read_all
 
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.protocol.messages.produce import ProduceRequest
-from walrusmq.runtime.clock import SystemClock
-from walrusmq.runtime.time_slicer import SLICE_S
+from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing.time_slicer import SLICE_S
 from walrusmq.segments.rollover_reason import RolloverReason
 
 REQUESTS = 300

@@ -18,7 +18,7 @@ from support.wire.reading import only_partition, read_all
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
-from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.runtime.disk.files import Buffer, OsFiles
 from walrusmq.segments.leader import slow_writes
 from walrusmq.segments.leader.partition import SLOW_WRITE_S
 

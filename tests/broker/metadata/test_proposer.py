@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer, propose_each, propose_with_retries
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, TopicAlreadyExists
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 
 async def test_each_command_has_its_own_outcome() -> None:

@@ -14,7 +14,7 @@ from support.waiting import until
 from walrusmq import Admin
 from walrusmq.broker.monitoring import catching_up
 from walrusmq.broker.repair.inventory import Inventory
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
 NEVER_MS = 3_600_000

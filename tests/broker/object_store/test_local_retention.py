@@ -15,7 +15,7 @@ from support.segments.segment_stores import Image, a_partition, a_store, append,
 from support.waiting import until
 
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.leader.chain_changes import switch_holders
 from walrusmq.segments.log.partition_folder import PRODUCERS
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig

@@ -12,7 +12,7 @@ from support.nodes.restores import decoded_snapshot, encoded_snapshot
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.object_store.snapshot_objects import SnapshotDecoder, encode_snapshot
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 KEYS = st.lists(st.lists(st.text("ab/-", min_size=1), max_size=3), max_size=4)
 

@@ -15,7 +15,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.object_store.bucket import Refused
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.stamps import stamp
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.object_store.upload_takeover import SLOW_BYTES_PER_S, TAKEOVER_DELAY_S, Rank, UploadTakeover
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 SECOND, THIRD, LARGE = Rank((1,), 0), Rank((1, 2), 0), Rank((1,), 1000 * SLOW_BYTES_PER_S)
 

@@ -15,7 +15,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.findings.finding import Verdict
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails
-from walrusmq.runtime.time_slicer import TimeSlicer, run_to_end
+from walrusmq.runtime.timing.time_slicer import TimeSlicer, run_to_end
 from walrusmq.segments.log_config import LogConfig
 
 

@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     PartitionOutcomes,
 )
 from walrusmq.protocol.records.batch import Producer, decode_batches
-from walrusmq.runtime.awake_clock import MAX_STEP_S, AwakeClock
+from walrusmq.runtime.timing.awake_clock import MAX_STEP_S, AwakeClock
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 
 STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT

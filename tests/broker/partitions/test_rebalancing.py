@@ -25,7 +25,7 @@ from walrusmq.broker.placement.balance import Plan
 from walrusmq.consensus.transport.errors import NotSent
 from walrusmq.findings.placement import PATIENT_CHECKS
 from walrusmq.protocol.errors import NotLeaderOrFollower
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.rollover_reason import RolloverReason
 
 QUICK: dict[str, Any] = {"monitor_check_ms": 20}

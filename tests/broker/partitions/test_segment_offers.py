@@ -7,7 +7,7 @@ from support.nodes.embedded import Wire, create_topic, running_node
 
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.protocol.errors import KafkaStorageError, NotLeaderOrFollower
-from walrusmq.runtime.disk_space import EXHAUSTED_BYTES, FULL_BYTES, DiskSpace
+from walrusmq.runtime.disk.disk_space import EXHAUSTED_BYTES, FULL_BYTES, DiskSpace
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 
 

@@ -25,7 +25,7 @@ from walrusmq.broker.placement import balance
 from walrusmq.broker.placement.balance import Balance, Move
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.leader_counts import even_out_leaders
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 SETTINGS = settings(Path("unused"))
 

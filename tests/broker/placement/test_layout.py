@@ -21,8 +21,8 @@ from walrusmq.broker.placement.new_partitions import places_of_new_topic
 from walrusmq.broker.placement.survey import survey
 from walrusmq.broker.placement.voters import next_change, racks_to_grow, survives_any_rack
 from walrusmq.consensus.raft.configuration import Configuration, PromoteLearners, QuorumMember
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
 SETTINGS = settings(Path("unused"))

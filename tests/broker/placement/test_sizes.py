@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.placement.balance import MAX_MOVING_BYTES, Balance
 from walrusmq.broker.placement.survey import survey
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 MB = 10**6
 GB = 10**9

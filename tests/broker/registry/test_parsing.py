@@ -9,7 +9,7 @@ import pytest
 
 from walrusmq.broker.registry.errors import Refused
 from walrusmq.broker.registry.parsing import Parser
-from walrusmq.runtime.worker_process import WorkerProcess
+from walrusmq.broker.registry.worker_process import WorkerProcess
 from walrusmq.schemas.avro import AvroSchema
 from walrusmq.schemas.limits import MAX_DEPTH
 from walrusmq.schemas.sources import Source, Sources
@@ -70,7 +70,7 @@ async def test_work_that_ends_the_process_is_not_repeated_in_the_node(parser):
 async def test_a_process_that_hangs_is_ended(parser, monkeypatch):
     await canonical(parser, LARGE)
     with monkeypatch.context() as patch:
-        patch.setattr("walrusmq.runtime.worker_process.MAX_CALL_S", 0.05)
+        patch.setattr("walrusmq.broker.registry.worker_process.MAX_CALL_S", 0.05)
         with pytest.raises(Refused, match="didn't answer"):
             await parser.run(Sources.canonical, Source("AVRO", '"int"', {}, 5), Unpickled(time.sleep, 60))
     assert await canonical(parser, LARGE) == LARGE

@@ -22,7 +22,7 @@ from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.rollover_reason import RolloverReason
 
 

@@ -12,12 +12,12 @@ from support.nodes.replicated_topic import replicated_topic
 from support.waiting import until
 from support.wire.reading import only_partition
 
+from walrusmq.broker.pacing import bursts
 from walrusmq.broker.partitions import rollovers
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime import bursts
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.rollover_reason import RolloverReason

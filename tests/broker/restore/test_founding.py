@@ -35,7 +35,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.object_store import snapshot_objects
 from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.client import Acl, Admin, Consumer
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 
 async def refusal(folder, **given):

@@ -19,7 +19,7 @@ from walrusmq.broker.security.authorizer import Access, Authorizer
 from walrusmq.broker.security.dead_letter_acls import would_gain_copies
 from walrusmq.protocol.acls import Operation, Permission, ResourceType
 from walrusmq.protocol.errors import PolicyViolation, TopicAuthorizationFailed, UnsupportedVersion
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 READ, WRITE, TOPIC = Operation.READ, Operation.WRITE, ResourceType.TOPIC
 

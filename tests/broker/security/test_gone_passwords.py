@@ -20,7 +20,7 @@ from walrusmq.broker.settings.value_types import HiddenText
 from walrusmq.cli.nodes.drain import change_settings
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 SHA_256, SHA_512 = ScramMechanism
 

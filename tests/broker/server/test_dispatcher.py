@@ -31,7 +31,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest, ApiVersi
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, InternalApi
 from walrusmq.protocol.messages.metadata import MetadataRequest
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.waits import Deferred
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 ASKED = DescribeClusterRequest()

@@ -27,7 +27,7 @@ from walrusmq.broker.server.http import (
     parse_head,
 )
 from walrusmq.metrics import Metrics
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 pytestmark = pytest.mark.timeout(PATIENCE_S)
 

@@ -11,7 +11,7 @@ from support.nodes.embedded import Wire, running_node
 from support.processes.broker_process import free_port
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
-from walrusmq.runtime import sockets
+from walrusmq.runtime.network import sockets
 
 
 @pytest.fixture

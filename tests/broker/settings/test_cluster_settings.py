@@ -60,7 +60,7 @@ async def test_a_restart_deletes_more_only_if_it_says_so(tmp_path, caplog):
 
 async def test_deletions_are_logged_within_a_budget(tmp_path, caplog, monkeypatch):
     caplog.set_level(logging.INFO, "walrusmq")
-    monkeypatch.setattr("walrusmq.runtime.log_budget.SUMMED_S", 1000)
+    monkeypatch.setattr("walrusmq.runtime.limits.log_budget.SUMMED_S", 1000)
     async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
         await write_history(node, MAX_LINES_OF_TOPIC + 2, retention_ms="-1")
         await admin.alter_configs("ledger", {"retention.bytes": "0"})

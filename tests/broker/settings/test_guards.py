@@ -9,7 +9,7 @@ from support.seeds import seeds
 
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.kafka_images.settings import image, redpanda_start, start_line
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.network.address import is_loopback
 
 MAP = "listener.security.protocol.map"
 OPEN = {"listeners": "PLAINTEXT://:9092"}

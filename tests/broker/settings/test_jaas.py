@@ -4,7 +4,7 @@ import pytest
 
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.kafka_images.settings.jaas import read_modules, read_user_lists
-from walrusmq.runtime.saved_text import UnreadableText
+from walrusmq.runtime.text.saved_text import UnreadableText
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 OAUTH = "org.apache.kafka.common.security.oauthbearer"

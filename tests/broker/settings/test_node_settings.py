@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.sources import SettingError, Source, UnknownSetting
 from walrusmq.broker.settings.value_types import HIDDEN, AddressText, Integer
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 #: A second value for each kind of setting, unlike any default.
 OTHER_TEXTS = {

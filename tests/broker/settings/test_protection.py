@@ -9,7 +9,7 @@ from support.seeds import seeds
 
 from walrusmq.broker.settings import SettingError, Settings, listeners
 from walrusmq.kafka_images.settings import image
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.network.address import is_loopback
 
 MAP = "listener.security.protocol.map"
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

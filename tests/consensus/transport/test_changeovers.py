@@ -12,7 +12,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.secret import Secret
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal import Purpose
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.tls import channel_binding
 from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
 

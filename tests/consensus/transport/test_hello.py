@@ -39,7 +39,7 @@ from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import HELLO_KEY, HELLO_PROOF_KEY, Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError, HelloRequest, HelloResponse
 from walrusmq.protocol.messages.internal.hello_proof import HelloProofResponse
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 
 def refused(asks: object, answers: AcceptorHello) -> HelloRefused:

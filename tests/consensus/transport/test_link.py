@@ -27,8 +27,8 @@ from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.timing.backoff import Backoff
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
 TIMEOUT_MS = 10_000

@@ -19,7 +19,7 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
 TIMEOUT_MS = 10_000

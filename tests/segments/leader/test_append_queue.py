@@ -39,7 +39,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.records import header
 from walrusmq.protocol.records.batch import Producer, Record, decode_batch, encode_batch
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.runtime.time_slicer import SLICE_S
+from walrusmq.runtime.timing.time_slicer import SLICE_S
 from walrusmq.segments.leader import append_queue
 from walrusmq.segments.leader.partition import OPEN, STOPPED, Partition
 from walrusmq.segments.leader.preparation import TimestampsOutOfRange

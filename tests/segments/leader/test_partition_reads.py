@@ -28,7 +28,7 @@ from support.segments.segment_stores import (
 
 from walrusmq.protocol.errors import OffsetOutOfRange
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from support.disks.crash_disk import CrashDisk
 from support.segments.segment_stores import TOPIC_ID, StillClock, start_store
 
-from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.segments.log.checkpoint import (
     CLEAN_SHUTDOWN_FILE,
     Points,

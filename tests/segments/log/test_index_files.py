@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import INDEX_INTERVAL_BYTES, SegmentIndexes
 from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder

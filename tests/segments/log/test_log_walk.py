@@ -12,7 +12,7 @@ from support.segments.segment_stores import batch
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.header import HEADER_BYTES, pack_place
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.log.log_walk import batch_size, find_batch, last_boundary
 
 files = OsFiles()

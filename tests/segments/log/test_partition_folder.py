@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from support.disks.lossy_disk import LossyDisk
 from support.segments.segment_stores import TOPIC_ID
 
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.log.partition_folder import (
     INDEX,
     LOG,

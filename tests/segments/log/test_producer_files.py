@@ -10,7 +10,7 @@ import pytest
 from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, roll
 
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import PRODUCERS, PartitionFolder
 from walrusmq.segments.log.producer_files import load_producers, read_producers, write_producers

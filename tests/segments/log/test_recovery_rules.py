@@ -9,7 +9,7 @@ from support.segments.segment_stores import a_store
 
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES
-from walrusmq.runtime.recovery_table import Verdict
+from walrusmq.runtime.disk.recovery_table import Verdict
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, TOPIC_NAME_FILE, PartitionFolder
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import UNKNOWN_ENTRIES, LogRecovery

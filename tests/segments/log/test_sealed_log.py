@@ -23,7 +23,7 @@ from support.segments.segment_stores import (
 )
 
 from walrusmq.protocol.records.header import parse_header
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log import index_files, sealed_log

@@ -8,7 +8,7 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.segments.journaled import WorstLuck
 
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.disk.whole_files import write_exactly
 from walrusmq.segments.log.corruption import ByteRange, copy_out, remove_ranges
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.set_aside import SET_ASIDE, set_aside

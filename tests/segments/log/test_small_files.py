@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.disks.crash_disk import CrashDisk, PowerIsOff
 
-from walrusmq.runtime.files import Buffer, OsFiles
-from walrusmq.runtime.whole_files import read_exactly, read_whole, write_whole
+from walrusmq.runtime.disk.files import Buffer, OsFiles
+from walrusmq.runtime.disk.whole_files import read_exactly, read_whole, write_whole
 from walrusmq.segments.log.small_files import unwrap, wrap
 
 KIND = b"test"

@@ -13,7 +13,7 @@ from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
 from walrusmq.protocol.records.header import TRANSACTIONAL, parse_header, set_log_append_time
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import batch_keys, pack
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.sealed.compaction import (
     HASH_BYTES,
     CompactionRules,

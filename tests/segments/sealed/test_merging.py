@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.sealed.merging import MAX_MERGED_BYTES, MIN_PIECES, plan_merges
 from walrusmq.segments.segment import Abort, SealedSegment, merge_pieces
 

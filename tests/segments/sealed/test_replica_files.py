@@ -14,7 +14,7 @@ from support.seeds import seeds
 from support.segments.segment_stores import TOPIC_ID
 
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.log.partition_folder import UNSYNCED, PartitionFolder
 from walrusmq.segments.sealed.compacted_files import salvage
 from walrusmq.segments.sealed.replica_files import SealedReplica

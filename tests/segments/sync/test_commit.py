@@ -14,7 +14,7 @@ from support.segments.segment_stores import TOPIC_ID, batch
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog

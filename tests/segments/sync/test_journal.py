@@ -17,7 +17,7 @@ from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.runtime.whole_files import read_file
+from walrusmq.runtime.disk.whole_files import read_file
 from walrusmq.segments.log import journal_files
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES

@@ -17,7 +17,7 @@ from support.seeds import seeds
 from support.segments.journaled import Journaled, WorstLuck
 
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.whole_files import write_durably
+from walrusmq.runtime.disk.whole_files import write_durably
 from walrusmq.segments.log import journal_files
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.sync import sync_rounds

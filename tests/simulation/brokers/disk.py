@@ -15,7 +15,7 @@ from simulation.brokers.threads import on_thread, pause
 from support.disks.lossy_disk import Inode
 from support.disks.sectors import SECTOR_BYTES
 
-from walrusmq.runtime.files import Buffer
+from walrusmq.runtime.disk.files import Buffer
 
 if TYPE_CHECKING:
     from simulation.brokers.machine import Machine

@@ -25,7 +25,7 @@ from simulation.violations import Violation
 
 from walrusmq.broker.metadata.commands import RolloverSegment, SetHolders
 from walrusmq.broker.metadata.image import PartitionImage
-from walrusmq.runtime import disk_space
+from walrusmq.runtime.disk import disk_space
 
 BALANCED = "once the nodes stay the same, each has its share"
 RACKS_APART = "once the nodes stay the same, replicas and voters are in as many racks as they can be"

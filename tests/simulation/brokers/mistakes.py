@@ -399,7 +399,7 @@ SICK_DISKS = (
         "a node with a sick disk carries on",
         disks.the_controllers_disk_hangs,
         sick_disks.GOES_ON,
-        (Edit("runtime.disk_health:DiskHealth._set", "if fault != self.fault:", "if False:"),),
+        (Edit("runtime.disk.disk_health:DiskHealth._set", "if fault != self.fault:", "if False:"),),
     ),
     Mistake(
         "a node steps aside without a healthy majority",
@@ -418,7 +418,7 @@ ALL_AT_ONCE = (
         "a pause counts as the others' silence",
         freezes.all_machines_pause_together,
         pauses.NO_SILENCE,
-        (Edit("runtime.awake_clock:AwakeClock.start", "= MAX_STEP_S", "= inf"),),
+        (Edit("runtime.timing.awake_clock:AwakeClock.start", "= MAX_STEP_S", "= inf"),),
     ),
     Mistake(
         "a vote doesn't draw on the reserve",
@@ -531,7 +531,7 @@ SLOW_DISKS = (
         "timeouts ignore slow disks",
         slowness.segments_roll_over_on_slow_disks,
         slow_disks.NOBODY_DROPPED,
-        (Edit("runtime.disk_health:DiskHealth.scaled_timeout_s", "steps * SYNCS_IN_A_ROW", "0"),),
+        (Edit("runtime.disk.disk_health:DiskHealth.scaled_timeout_s", "steps * SYNCS_IN_A_ROW", "0"),),
     ),
 )
 

@@ -38,8 +38,8 @@ from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.transport.limits import TransportTimes
 from walrusmq.metrics import loop_lag
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.runtime import clock
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clock
 from walrusmq.segments.log import index_files, journal_files
 from walrusmq.segments.sync import commit
 
@@ -48,7 +48,7 @@ PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics", *CLIENTS)
 NOT_SIMULATED = (
     "walrusmq.broker.overview.pages",
     "walrusmq.metrics.exporter",
-    "walrusmq.runtime.loop_thread",
+    "walrusmq.runtime.work.loop_thread",
     "walrusmq.client.network.frozen_clock",
 )
 

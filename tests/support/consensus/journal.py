@@ -11,7 +11,7 @@ from support.disks.lossy_disk import LossyDisk
 
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 
 FOLDER = "/data/metadata"
 

@@ -18,7 +18,7 @@ from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import AddLearner, Configuration, PromoteLearners, QuorumMember
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import Message
-from walrusmq.runtime.awake_clock import AwakeClock
+from walrusmq.runtime.timing.awake_clock import AwakeClock
 
 FOLDER = "/data/metadata"
 FOUNDER = Configuration((QuorumMember(1, "node1", 1, is_voter=True),))

@@ -16,7 +16,7 @@ from walrusmq.consensus.transport.hello import DialerHello, HelloIdentity
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 
 class RawDialer:

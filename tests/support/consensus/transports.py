@@ -20,8 +20,8 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.awake_clock import AwakeClock
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.timing.awake_clock import AwakeClock
 
 QUICK = TransportTimes(
     control_silence_ms=300,

@@ -30,7 +30,7 @@ from walrusmq.protocol.messages.consumer_protocol import (
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 GROUP, HOST = "g", "/host"
 SESSION_MS, REBALANCE_MS = 45_000, 20_000

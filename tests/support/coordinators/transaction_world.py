@@ -15,13 +15,13 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, OldConnection, Reply, Send, Write
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.transactions import transaction as rules
 from walrusmq.broker.transactions.shard import Request, TransactionShard
 from walrusmq.broker.transactions.transaction import MAX_EPOCH, NOBODY, TRANSACTION_RECORDS, Identity, Transaction
 from walrusmq.protocol.errors import ConcurrentTransactions, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, is_later
-from walrusmq.runtime.fair_share import FairBudget
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 IDS = ("a", "b")
 PARTITIONS = 3

@@ -1,6 +1,6 @@
 """A disk that fails on demand and loses unsynced data when the power is cut.
 
-It is a `walrusmq.runtime.files.Files` with real files and descriptors, so a whole node can run on it. The real files
+It is a `runtime.disk.files.Files` with real files and descriptors, so a whole node can run on it. The real files
 act as the page cache. The disk also tracks what has reached the medium: data per sector, names per directory entry.
 After `power_off`, every call fails. `power_on` rewrites the folder as a restarted machine would find it, with
 everything that was synced and a part of the rest that depends on the seed.
@@ -24,9 +24,9 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+from runtime.disk.files import Buffer, OsFiles
 from support.disks.sectors import SECTOR_BYTES, Sectors
 
-from walrusmq.runtime.files import Buffer, OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 

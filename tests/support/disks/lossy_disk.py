@@ -1,6 +1,6 @@
 """An in-memory disk. A crash keeps everything that was synced and a random part of the rest.
 
-It implements as much of ``walrusmq.runtime.files.OsFiles`` as the metadata log needs, and is fast enough for thousands
+It implements as much of ``runtime.disk.files.OsFiles`` as the metadata log needs, and is fast enough for thousands
 of restarts. ``crash_disk`` does the same with real files, for whole nodes. Data is kept or lost per sector, and
 directory changes per call. As on Linux, a failed sync loses pages and marks them clean.
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 
 class WatchedFiles(OsFiles):

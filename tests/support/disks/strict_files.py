@@ -7,7 +7,7 @@ import os
 import re
 from typing import Any
 
-from walrusmq.runtime.files import Files
+from walrusmq.runtime.disk.files import Files
 
 #: A device's name with any extension, a forbidden character, or an ending that Windows drops.
 UNSAFE_NAME = re.compile(

@@ -23,14 +23,14 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.server.handling import EncodedResponse
+from walrusmq.broker.server.vicinity import Vicinity, locate_client
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import FencedLeaderEpoch, KafkaError, UnknownLeaderEpoch
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.runtime.vicinity import Vicinity, locate_client
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.segments.log_config import LogConfig
 
 

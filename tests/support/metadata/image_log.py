@@ -9,7 +9,7 @@ from typing import Any
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 
 class Metadata:

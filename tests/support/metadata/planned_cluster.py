@@ -24,8 +24,8 @@ from walrusmq.broker.placement.holdings import Holdings, fixed_partitions
 from walrusmq.broker.placement.layout import layout_of
 from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from walrusmq.runtime.disk_space import DiskSpace
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log_config import Compaction, LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
 

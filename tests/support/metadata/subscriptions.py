@@ -2,7 +2,7 @@
 
 from walrusmq.broker.handlers.records.subscription import Subscription
 from walrusmq.protocol.messages.fetch import FetchPartition
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 
 def wanted(index: int, offset: int = 0, topic: str = "t") -> tuple[str, FetchPartition]:

@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 QUICK: dict[str, Any] = {"remote_snapshot_interval_ms": 200, "offsets_topic_num_partitions": 2}
 

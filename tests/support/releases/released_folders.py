@@ -30,7 +30,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.restarts.folder_use import USE_FILE
 from walrusmq.segments.stamps import STAMP_FILE, stamp
 

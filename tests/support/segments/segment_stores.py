@@ -11,7 +11,7 @@ from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
-from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import read_records

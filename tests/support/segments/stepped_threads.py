@@ -15,8 +15,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from walrusmq.runtime import background
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.work import background
 from walrusmq.segments.leader import append_queue
 from walrusmq.segments.sync import commit, journal
 

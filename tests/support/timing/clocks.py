@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.runtime.clock import SystemClock
+from walrusmq.runtime.timing.clock import SystemClock
 
 if TYPE_CHECKING:
     import pytest

@@ -13,7 +13,7 @@ from types import FrameType
 from typing import Any
 
 import walrusmq
-from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.disk.files import OsFiles
 
 SOURCES = str(Path(walrusmq.__file__).parent)
 DISK_CALLS = (

@@ -12,8 +12,8 @@ from click.core import ParameterSource
 
 from walrusmq.cli.parsing.commands import REACH, TARGET, Failed, Option, tell
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
-from walrusmq.runtime.shell_commands import Word
+from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, unquoted
+from walrusmq.runtime.text.shell_commands import Word
 
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
 """Duplicated from the broker's settings. Importing the settings would take a fifth of a short command's time."""

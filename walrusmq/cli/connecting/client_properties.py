@@ -10,8 +10,8 @@ import re
 import sys
 from collections.abc import Iterable
 
-from walrusmq.runtime.properties import backslash_advice, entries, unescaped
-from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
+from walrusmq.runtime.text.properties import backslash_advice, entries, unescaped
+from walrusmq.runtime.text.saved_text import UnreadableText, read_text, unquoted
 
 #: Alternative names of properties, each with the librdkafka name that this module uses.
 SYNONYMS = {

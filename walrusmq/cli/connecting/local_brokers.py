@@ -9,11 +9,11 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from walrusmq.cli.connecting.user_folder import is_ours, user_folder
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.serve.ready_file import JsonFile
-from walrusmq.runtime import shared_files
-from walrusmq.runtime.dialing import dial_blocking
-from walrusmq.runtime.user_folder import is_ours, user_folder
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.network.dialing import dial_blocking
 
 USUAL = "127.0.0.1:9092"
 PROBE_TIMEOUT_S = 0.2

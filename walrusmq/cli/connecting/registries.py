@@ -11,7 +11,7 @@ import click
 
 from walrusmq.cli.parsing.commands import Failed, Option
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.runtime.text.saved_text import unquoted
 
 if TYPE_CHECKING:
     from walrusmq.client.registry.registry import SchemaRegistry
@@ -161,7 +161,7 @@ async def _find_announced_urls(bootstrap: Servers) -> tuple[str | None, list[str
     from walrusmq.client.configs import BROKER, configs_in, describe_request
     from walrusmq.client.metadata import Node
     from walrusmq.client.network.cluster import Cluster
-    from walrusmq.runtime.address import address_text
+    from walrusmq.runtime.network.address import address_text
 
     async def url_of(node: Node) -> str | None:
         request = describe_request(BROKER, str(node.node_id), [URL_CONFIG])

@@ -20,13 +20,14 @@ from walrusmq.cli.consume.record_lines import FIELDS, Line, formatted, json_line
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
 from walrusmq.cli.consume.share_worker import consume_shared
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, Option, command, count, report, tell
+from walrusmq.cli.parsing.commands import Failed, Option, command, report, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -324,7 +325,7 @@ async def consume(
 def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
     """Say why a filter may have found less than the user expects."""
     if last and wanted.matched < last:
-        searched = f"the last {count(last, 'record')} of each partition"
+        searched = f"the last {counted(last, 'record')} of each partition"
         tell(f"The search covered only {searched}. To search all, leave out --last.", err=True)
 
     if not wanted.matched and wanted.binary_key is not None:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import count
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, TopicPartition
@@ -40,7 +40,7 @@ class ConsumeProgress:
             BAR.hide()
         elif time.monotonic() >= self._update_at_s:
             self._update_at_s = time.monotonic() + UPDATE_S
-            BAR.show(f"read {count(self._read, 'record')}", self._read, self._read + self._count_unread())
+            BAR.show(f"read {counted(self._read, 'record')}", self._read, self._read + self._count_unread())
 
     def _count_unread(self) -> int:
         assigned = self._consumer.assignment()

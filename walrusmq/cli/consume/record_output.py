@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from walrusmq.cli.consume.record_lines import Line, shown_line, value_line
 from walrusmq.cli.output.terminal import is_terminal as is_terminal
 from walrusmq.cli.parsing.commands import Failed, tell
+from walrusmq.cli.processes import streams
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime import streams
 from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 from walrusmq.cli import FAILED
 from walrusmq.cli.consume.record_lines import Line
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Output
-from walrusmq.cli.parsing.commands import Failed, count, report, tell
+from walrusmq.cli.parsing.commands import Failed, report, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client import ShareConsumer, ShareRecord
@@ -89,7 +90,7 @@ async def _report_backlog(bootstrap: Servers, topics: Sequence[str], group: str)
             unlocked += max(0, position.backlog - position.in_flight)
 
     if unlocked:
-        records = count(unlocked, "unfinished record")
+        records = counted(unlocked, "unfinished record")
         advice = "A slow object store, an open transaction or other workers' locks can delay them: --follow waits"
         tell(f"No more records arrived in time, but group {group} has {records}. {advice}.", err=True)
 

@@ -10,9 +10,10 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import named_cluster, named_cluster_options
-from walrusmq.cli.parsing.commands import Failed, command, count, json_option, show_result
+from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime.tasks import shielded
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.work.tasks import shielded
 
 if TYPE_CHECKING:
     from walrusmq.cli.copy.passes import Transfer
@@ -111,7 +112,7 @@ async def copy(
         advice = "If the target's schema registry is on, use --from-registry and --to-registry instead"
         raise Failed(f"{failure.message.rstrip('.')}. {advice}") from failure
     except asyncio.CancelledError:
-        progress.say(f"interrupted after {count(progress.records.total(), 'record')}. Run it again to go on")
+        progress.say(f"interrupted after {counted(progress.records.total(), 'record')}. Run it again to go on")
         raise
     finally:
         await source.close()

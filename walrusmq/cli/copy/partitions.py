@@ -20,7 +20,7 @@ from walrusmq.cli.copy.keys import deleted_keys
 from walrusmq.cli.copy.marks import Key, Mark
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed
-from walrusmq.cli.parsing.commands import Failed, count
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.offset_queries import find_gaps
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
@@ -30,6 +30,7 @@ from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import MAX_SEQUENCE, BatchHeader
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.cli.copy.topics import TopicPair
@@ -205,7 +206,7 @@ class PartitionCopy:
                 deleted += len(keys)
         if deleted:
             self._progress.notify(
-                f"{self.where}: deleted {count(deleted, 'key')} whose tombstones the source has removed"
+                f"{self.where}: deleted {counted(deleted, 'key')} whose tombstones the source has removed"
             )
         while self._mark.has_unchecked_keys or self._mark.is_repair:
             await self._add_mark([], source_offset=self.position, has_unchecked_keys=False)

@@ -20,13 +20,14 @@ from walrusmq.cli.copy.topics import (
     copy_settings,
     create_or_grow_topic,
 )
-from walrusmq.cli.parsing.commands import Failed, count
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.admin.offset_queries import find_gaps
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 PAUSE_S = 0.5
 """With --follow: the pause between two passes."""
@@ -180,8 +181,8 @@ class Transfer:
         """What this run has copied."""
         records = self._progress.records.total()
         groups = len(self.groups.copied.keys() - self.groups.left_out.keys())
-        topics = next(iter(self.topics)) if len(self.topics) == 1 else count(len(self.topics), "topic")
-        return f"copied {count(records, 'record')} of {topics}, and the offsets of {count(groups, 'group')}"
+        topics = next(iter(self.topics)) if len(self.topics) == 1 else counted(len(self.topics), "topic")
+        return f"copied {counted(records, 'record')} of {topics}, and the offsets of {counted(groups, 'group')}"
 
     async def _full_pass(self) -> dict[str, Offsets]:
         """Copy topics, records and offsets. Returns the groups' offsets on the source."""

@@ -8,9 +8,10 @@ from collections import Counter
 from collections.abc import Mapping
 
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import count, tell
+from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import Gaps, count_between
+from walrusmq.runtime.text.plurals import counted
 
 LINE_EVERY_S = 5.0
 MAX_NOTES = 10_000
@@ -45,7 +46,7 @@ class CopyProgress:
         self._left[where] = position, end, gaps
         self._done += count_between(first, position, gaps)
         now_s = time.monotonic()
-        copied = count(self.records.total(), "record")
+        copied = counted(self.records.total(), "record")
         if BAR.is_wanted:
             BAR.show(copied, self._done, self._total)
         elif now_s - max(self._told_s, self._began_s) > LINE_EVERY_S:

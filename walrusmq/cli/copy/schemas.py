@@ -11,9 +11,10 @@ import click
 
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import for_each
-from walrusmq.cli.parsing.commands import Failed, count
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, quoted
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.text.saved_text import unquoted
 
 SCHEMAS_TOPIC = "_schemas"
 MAX_ROUNDS = 3
@@ -163,7 +164,7 @@ class SchemaCopy:
 
     def summary(self) -> str:
         """What this run has copied."""
-        return f"copied {count(self.copied, 'schema version')}"
+        return f"copied {counted(self.copied, 'schema version')}"
 
     async def run(self) -> None:
         """Bring the target up to date, read it back, and name each difference."""

@@ -31,7 +31,7 @@ from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.header import BatchHeader, parse_header
 from walrusmq.protocol.records.record_bytes import unpack
-from walrusmq.runtime.shell_commands import aim
+from walrusmq.runtime.text.shell_commands import aim
 
 MAX_AT_ONCE = 8
 """How many partitions, topics or groups are handled at a time. A partition holds a response and a batch in memory."""

@@ -8,9 +8,10 @@ from typing import NamedTuple
 from walrusmq.cli.copy.marks import Key
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed
-from walrusmq.cli.parsing.commands import Failed, count
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import Config, TopicDescription
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 INHERITED = frozenset(
     {
@@ -90,7 +91,7 @@ def check_partitions(source: TopicDescription, target: TopicDescription) -> None
     """Raise Failed if keys would hash to other partitions on the target."""
     if len(target.partitions) > len(source.partitions):
         raise Failed(
-            f"{source.name} has {count(len(source.partitions), 'partition')} on the source, but "
+            f"{source.name} has {counted(len(source.partitions), 'partition')} on the source, but "
             f"{len(target.partitions)} on the target: delete it there, and the copy creates it"
         )
 
@@ -110,12 +111,12 @@ async def create_or_grow_topic(
 
     (made,) = await target.retried(f"describing {name}", lambda: target.describe_topics(name))
     if existing is None:
-        progress.say(f"created {name} with {count(partitions, 'partition')}")
+        progress.say(f"created {name} with {counted(partitions, 'partition')}")
         target_replicas = len(made.partitions[0].replicas)
         source_replicas = len(topic.partitions[0].replicas)
         if target_replicas < source_replicas:
             progress.notify(
-                f"{name} has {count(target_replicas, 'replica')} on the target, and {source_replicas} on the source"
+                f"{name} has {counted(target_replicas, 'replica')} on the target, and {source_replicas} on the source"
             )
     return made
 

@@ -24,8 +24,8 @@ from walrusmq.cli.dev.stored_addresses import FIRST_PORT, MAX_PORT, STEP, DevAdd
 from walrusmq.cli.output.terminal import say
 from walrusmq.cli.parsing.commands import Failed, command, json_option
 from walrusmq.cli.parsing.paths import ExpandedPath
+from walrusmq.cli.processes.folder_lock import is_released, lock_folder
 from walrusmq.cli.serve.ready_file import JsonFile
-from walrusmq.runtime.folder_lock import is_released, lock_folder
 from walrusmq.runtime.system import system
 
 EXAMPLES = """

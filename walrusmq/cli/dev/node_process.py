@@ -12,9 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from walrusmq.cli import REMOVED
+from walrusmq.cli.processes import children
 from walrusmq.cli.serve.ready_file import NODE_FIELDS
-from walrusmq.runtime import children, shared_files
-from walrusmq.runtime.shell_commands import UnsafeWord, command_line
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.text.shell_commands import UnsafeWord, command_line
 
 START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0

@@ -9,11 +9,11 @@ from pathlib import Path
 from walrusmq.broker.settings.value_types import AddressText
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.serve.ready_file import NODE_FIELDS
-from walrusmq.runtime.address import REGISTRY_PORT
-from walrusmq.runtime.files import OsFiles
-from walrusmq.runtime.saved_text import read_text
-from walrusmq.runtime.sockets import bound_socket
-from walrusmq.runtime.whole_files import write_whole
+from walrusmq.runtime.disk.files import OsFiles
+from walrusmq.runtime.disk.whole_files import write_whole
+from walrusmq.runtime.network.address import REGISTRY_PORT
+from walrusmq.runtime.network.sockets import bound_socket
+from walrusmq.runtime.text.saved_text import read_text
 
 ADDRESSES_NAME = "addresses.json"
 FIRST_PORT = 9092

@@ -38,8 +38,8 @@ from walrusmq.protocol.messages.describe_cluster import (
     DescribeClusterResponse,
 )
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
-from walrusmq.runtime.address import address_text
-from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from walrusmq.client.network.addresses import parse_addresses
 from walrusmq.client.network.login import OAUTHBEARER, Login
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.scram import SCRAM_MECHANISMS
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.network.address import is_loopback
 
 
 def described_login(login: Login) -> str:

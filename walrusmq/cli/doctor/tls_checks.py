@@ -8,8 +8,8 @@ import time
 from typing import NamedTuple
 
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime.dialing import dial
-from walrusmq.runtime.resolver import resolve
+from walrusmq.runtime.network.dialing import dial
+from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.tls.certificate import Certificate, host_names, read_certificate
 from walrusmq.runtime.tls.credentials import day_of
 

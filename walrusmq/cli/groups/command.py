@@ -29,11 +29,12 @@ from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
 from walrusmq.cli.groups.skip import skip
 from walrusmq.cli.groups.stuck_partitions import long_stuck, show_long_stuck
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
@@ -108,7 +109,7 @@ async def list_groups(as_json: bool, bootstrap: Servers) -> None:
         show_with_ages(("GROUP", "STATE", "LAG", "TOPICS"), shown, [ages.get(name) for name in sorted(states)])
         if partial := [row for row in rows if row["lag"] and row["unknown_partitions"]]:
             describe = wording.command("groups describe", partial[0]["group"] if len(partial) == 1 else "GROUP")
-            tell(f"The lag of {count(len(partial), 'group')} may be higher: {describe} says why.", err=True)
+            tell(f"The lag of {counted(len(partial), 'group')} may be higher: {describe} says why.", err=True)
     else:
         click.echo("There are no consumer groups.", err=True)
 
@@ -176,7 +177,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         click.echo(json.dumps(details, indent=2))
         return
 
-    members = count(len(group.members), "member") if group else "members unknown"
+    members = counted(len(group.members), "member") if group else "members unknown"
     tell(f"{name}: {state}, {members}, lag {lag.describe()}{behind_text(details['lag_seconds'])}")
     if group:
         tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))

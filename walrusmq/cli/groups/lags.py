@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, TypeVar
 from walrusmq.cli.groups.history import Numbers, find_ages, oldest
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import count, tell
+from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.wording import command
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
@@ -96,7 +97,7 @@ async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Se
     unanswered_batches = 0
     for first in range(0, len(names), OFFSET_FETCHES_AT_ONCE):
         if unanswered_batches == MAX_UNANSWERED_BATCHES:
-            rest = count(len(names) - first, "more group")
+            rest = counted(len(names) - first, "more group")
             tell(f"The lag of {rest} is unknown, because too many requests got no answer.", err=True)
             break
 
@@ -201,7 +202,7 @@ async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, 
     behind = [name for name in names if lags[name].total]
     if left_out := behind[MAX_TIMED_GROUPS:]:
         advice = "`walrusmq groups describe GROUP` shows it"
-        tell(f"BEHIND is missing for {count(len(left_out), 'group')}: {advice}.", err=True)
+        tell(f"BEHIND is missing for {counted(len(left_out), 'group')}: {advice}.", err=True)
 
     caught_up = {name: 0 for name in names if lags[name].total == 0}
     timed = {name: (lags[name].next_offsets, lags[name].counted) for name in behind[:MAX_TIMED_GROUPS]}
@@ -212,7 +213,7 @@ async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, 
 def explain_lag(name: str, lag: GroupLag, offsets: Mapping[TopicPartition, int]) -> None:
     """Say on stderr what a group's total leaves out."""
     if uncommitted := [where for where, records in lag.counted.items() if records is None and where not in offsets]:
-        tell(f"The lag is unknown in {count(len(uncommitted), 'partition')} without a committed offset.", err=True)
+        tell(f"The lag is unknown in {counted(len(uncommitted), 'partition')} without a committed offset.", err=True)
 
     for topic in lag.dropped_topics:
         delete = command("groups delete-offsets", name, "--topic", topic)

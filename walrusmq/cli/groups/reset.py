@@ -19,11 +19,12 @@ from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.groups.watch import find_group, report_return, wait_option, warn_of_libraries, warn_of_missing_offsets
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, command, count, json_option, listed, tell
+from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
@@ -209,7 +210,7 @@ def _warn_of_new_names(name: str, group: GroupDescription | None, before: Before
 def _warn_of_skips(name: str, before: Before, after: After) -> None:
     skipped = {where: new - old for where, new in after.items() if (old := before.get(where)) is not None and old < new}
     if skipped:
-        records = count(sum(skipped.values()), "unread record")
+        records = counted(sum(skipped.values()), "unread record")
         advice = f"{wording.command('groups skip', name)} skips one bad record, and keeps it"
         tell(f"This skips up to {records}, in {listed(skipped)}. {advice}.", err=True)
 

@@ -10,8 +10,9 @@ import click
 
 from walrusmq.cli.groups.history import behind_text, lag_seconds, oldest, rebalances_as_json, show_rebalances
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import count, tell
+from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.offsets.lag import total_lag
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
@@ -55,7 +56,7 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
         return
     left = "backlog unknown" if backlog is None else f"backlog {backlog:,}"
     held = "" if in_flight is None else f", {in_flight:,} in flight"
-    tell(f"{group.group}: {group.state}, {count(len(group.members), 'member')}, {left}{held}{behind_text(seconds)}")
+    tell(f"{group.group}: {group.state}, {counted(len(group.members), 'member')}, {left}{held}{behind_text(seconds)}")
     tell(f"protocol: {group.protocol}")
     if partitions:
         rows = [tuple("-" if value is None else str(value) for value in row.values()) for row in partitions]

@@ -27,13 +27,14 @@ from walrusmq.cli.groups.watch import (
 )
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, command, count, json_option, listed, tell
+from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.records.record_spans import first_records, read_span
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin, Consumer, Record, TopicPartition
@@ -291,7 +292,7 @@ class Skip:
         fate = f"and {kept} it in {topic}" if bad else "an aborted record"
         tell(f"{skipped} offset {offset} of {where}, {fate}")
         if good:
-            tell(f"{skipped} {count(good, 'good record')} before it too, and {kept} them in {topic}{GOOD_SUFFIX}")
+            tell(f"{skipped} {counted(good, 'good record')} before it too, and {kept} them in {topic}{GOOD_SUFFIX}")
             advice = f"To send them again: {wording.command('redrive', topic + GOOD_SUFFIX)}"
             tell(f"The group hadn't committed those, but may have handled them. {advice}", err=True)
 

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import count, listed, tell
+from walrusmq.cli.parsing.commands import listed, tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription, MemberDescription
@@ -96,7 +97,7 @@ async def report_return(
     def are_back(progress: Progress) -> bool:
         return len(progress.members) >= members and bool(progress.assigned)
 
-    tell(f"The offsets are set. Waiting up to {wait_s} s for {count(members, 'member')} to join again.", err=True)
+    tell(f"The offsets are set. Waiting up to {wait_s} s for {counted(members, 'member')} to join again.", err=True)
     progress = await watch(admin, name, until=are_back, wait_s=wait_s)
     if progress is None:
         return
@@ -104,11 +105,11 @@ async def report_return(
     if undone := progress.behind(offsets):
         tell(undone_text(undone), err=True)
     elif are_back(progress):
-        tell(f"Group {name} has {count(len(progress.members), 'member')} again.", err=True)
+        tell(f"Group {name} has {counted(len(progress.members), 'member')} again.", err=True)
     else:
         back = sum(bool(member.partitions) for member in progress.members)
         advice = "Restart the consumers that have exited, or that hang in their own code"
-        tell(f"Only {back} of {count(members, 'member')} came back in {wait_s} s. {advice}.", err=True)
+        tell(f"Only {back} of {counted(members, 'member')} came back in {wait_s} s. {advice}.", err=True)
 
 
 def undone_text(partitions: Collection[TopicPartition]) -> str:

@@ -16,7 +16,7 @@ from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.saved_text import UnreadableText
+from walrusmq.runtime.text.saved_text import UnreadableText
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin

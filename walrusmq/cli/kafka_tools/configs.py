@@ -15,7 +15,7 @@ from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.metadata import can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS
-from walrusmq.runtime.properties import unescaped
+from walrusmq.runtime.text.properties import unescaped
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin

@@ -25,7 +25,7 @@ from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.iso_durations import parse_iso_duration_ms
+from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record

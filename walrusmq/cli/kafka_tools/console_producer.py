@@ -17,7 +17,7 @@ from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.produce.record_input import Input
 from walrusmq.client.errors import ClientError
 from walrusmq.client.network.servers import Servers
-from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
+from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
     from walrusmq.client import Producer

@@ -13,8 +13,8 @@ import click
 
 from walrusmq import __version__
 from walrusmq.cli.parsing.commands import Command, tell
-from walrusmq.runtime.properties import entries, unescaped
-from walrusmq.runtime.saved_text import UnreadableText, expand_path, read_text, unquoted
+from walrusmq.runtime.text.properties import entries, unescaped
+from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, read_text, unquoted
 
 KAFKA_VERSION = "4.4.0"
 MAX_INT = 2**31 - 1

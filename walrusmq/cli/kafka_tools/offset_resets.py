@@ -18,8 +18,8 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.committed import by_topic
 from walrusmq.client.offsets.lookups import Moment
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.iso_durations import parse_iso_duration_ms
-from walrusmq.runtime.saved_text import UnreadableText, expand_path, read_text
+from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
+from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, read_text
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription

@@ -21,7 +21,7 @@ from walrusmq.client.network.servers import Servers
 from walrusmq.findings.applications import one_record_producers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.clients import ClientConnection, ClientQuery
-from walrusmq.runtime.plurals import first_few
+from walrusmq.runtime.text.plurals import first_few
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin

@@ -12,7 +12,7 @@ import click
 
 from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, count, show_result
+from walrusmq.cli.parsing.commands import Failed, show_result
 from walrusmq.cli.topics.rollover import refused_rollovers
 from walrusmq.client.errors import the_one
 from walrusmq.client.offsets.topic_pages import pages
@@ -27,7 +27,8 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing.backoff import Backoff
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -83,7 +84,7 @@ async def _move_partitions(node_id: int, admin: Admin, *, as_json: bool) -> Asyn
     while leaving := await _led_by(node_id, admin):
         if len(leaving) != shown:
             shown = len(leaving)
-            click.echo(f"node {node_id} is handing over {count(shown, 'partition')}", err=as_json)
+            click.echo(f"node {node_id} is handing over {counted(shown, 'partition')}", err=as_json)
             backoff.reset()
             yield "it still leads partitions"
         else:

@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.describe_cluster import (
     NodeDetails,
     ReplicaDetails,
 )
-from walrusmq.runtime.address import address_text
+from walrusmq.runtime.network.address import address_text
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin

@@ -11,7 +11,8 @@ from walrusmq.broker.cluster.lost_majority import UNUSABLE, Loss, StoppedMember
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.cli import FAILED
-from walrusmq.cli.parsing.commands import Failed, count, show_result
+from walrusmq.cli.parsing.commands import Failed, show_result
+from walrusmq.runtime.text.plurals import counted
 
 MAX_TOPICS_SHOWN = 10
 KEEPS = ", and its partitions keep their offsets. If it has already run on this folder, a gap from that start stays."
@@ -107,7 +108,7 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
         total = loss.stranded.total()
         more = f" and {len(topics) - MAX_TOPICS_SHOWN} more topics" if len(topics) > MAX_TOPICS_SHOWN else ""
         lines += [
-            f"- {count(total, 'partition')} will lose records that only the lost nodes had. Consumers skip the gap:",
+            f"- {counted(total, 'partition')} will lose records that only the lost nodes had. Consumers skip the gap:",
             f"  {', '.join(topics[:MAX_TOPICS_SHOWN])}{more}.",
         ]
 

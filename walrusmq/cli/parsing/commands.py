@@ -17,9 +17,8 @@ from click.exceptions import Exit, NoArgsIsHelpError
 
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.output.terminal import SIGNALLED, at_stop_signals, interrupt, printable, show_line
-from walrusmq.findings.wording import count as count
-from walrusmq.findings.wording import some_of
-from walrusmq.runtime.shell_commands import Word, aim
+from walrusmq.runtime.text.plurals import some_of
+from walrusmq.runtime.text.shell_commands import Word, aim
 
 HELP_COLUMNS = 100
 MAX_ANSWER_BYTES = 1024

@@ -6,7 +6,7 @@ import re
 from datetime import UTC, datetime, time, timedelta
 
 from walrusmq.findings.wording import duration_text as duration_text
-from walrusmq.runtime.iso_durations import parse_iso_duration_ms
+from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from walrusmq.runtime.saved_text import expand_path
+from walrusmq.runtime.text.saved_text import expand_path
 
 
 class ExpandedPath(click.Path):

@@ -15,8 +15,8 @@ import click
 
 from walrusmq.cli import REMOVED
 from walrusmq.cli.parsing.commands import Command, Failed, tell
-from walrusmq.runtime import shared_files
-from walrusmq.runtime.signals import capture_stop_signals
+from walrusmq.cli.processes.signals import capture_stop_signals
+from walrusmq.runtime.disk import shared_files
 from walrusmq.runtime.tls.certificate import host_names
 
 CLIENT_PORT = 9092

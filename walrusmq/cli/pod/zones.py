@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from walrusmq.cli.parsing.commands import tell
-from walrusmq.runtime.backoff import doubling_pauses_s
+from walrusmq.runtime.timing.backoff import doubling_pauses_s
 
 ACCOUNT_FOLDER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 ZONE_LABEL = "topology.kubernetes.io/zone"

@@ -14,7 +14,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, registry_options
 from walrusmq.cli.consume.record_lines import unescaped
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, command, count, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, command, show_result, tell
 from walrusmq.cli.parsing.paths import ExpandedFile
 from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import Deliveries, sending
@@ -26,6 +26,7 @@ from walrusmq.cli.produce.topic_fit import TopicFit
 from walrusmq.cli.records.record_schemas import json_encoder
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin
@@ -204,7 +205,7 @@ async def produce(
             await _send_input(records, syntax, target, deliveries, TopicFit(compression, defaults.key))
 
     show_result(
-        as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
+        as_json, {"topic": topic, "records": deliveries.count}, f"sent {counted(deliveries.count, 'record')} to {topic}"
     )
 
 
@@ -274,7 +275,7 @@ async def _send_input(
         if not chunk:
             return
         if not stream.isatty():
-            BAR.show(f"sending: {count(records, 'record')}", *source.progress())
+            BAR.show(f"sending: {counted(records, 'record')}", *source.progress())
 
 
 class Target:
@@ -310,7 +311,7 @@ class Target:
             await self.admin.add_partitions(topic, needed)
             self._partitions = needed
 
-        size = count(self._partitions, "partition")
+        size = counted(self._partitions, "partition")
         if self._is_new and (is_first or is_growing):
             tell(f"created topic {topic} with {size}" if is_first else f"{topic} now has {size}", err=True)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from walrusmq.runtime.saved_text import UnreadableText
+from walrusmq.runtime.text.saved_text import UnreadableText
 from walrusmq.schemas.json_text import shown
 
 MAX_NOTES = 10

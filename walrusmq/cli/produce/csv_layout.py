@@ -10,7 +10,7 @@ from enum import IntEnum, auto
 from itertools import pairwise
 from typing import Literal
 
-from walrusmq.runtime.saved_text import UnreadableText
+from walrusmq.runtime.text.saved_text import UnreadableText
 
 DELIMITERS = ",;\t|"
 NO_VALUES = frozenset(("", "na", "n/a", "#n/a", "<na>", "nan", "nat", "null", "none", "\\n", "-", "?"))

@@ -7,7 +7,6 @@ import re
 from collections.abc import Callable, Iterator
 from typing import NoReturn
 
-from walrusmq.cli.parsing.commands import count
 from walrusmq.cli.produce.csv_columns import Columns, Row
 from walrusmq.cli.produce.csv_layout import (
     DELIMITERS,
@@ -19,7 +18,8 @@ from walrusmq.cli.produce.csv_layout import (
     find_delimiter,
     is_data,
 )
-from walrusmq.runtime.saved_text import UnreadableText
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.text.saved_text import UnreadableText
 from walrusmq.schemas.json_text import shown
 
 SAMPLE_LINES = 30
@@ -176,7 +176,9 @@ class CsvReader:
                 advice += f". If each row begins with its own name, add --header-line {self._names_line}"
         if self._may_lack_quotes:
             advice += NO_QUOTES
-        raise UnreadableText(f"line {self.line} has {count(len(cells), 'cell')}, but the header has {width}: {advice}")
+        raise UnreadableText(
+            f"line {self.line} has {counted(len(cells), 'cell')}, but the header has {width}: {advice}"
+        )
 
     def _check_is_data(self, cells: list[str]) -> None:
         first, *others = self._names

@@ -9,9 +9,10 @@ from collections import deque
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
-from walrusmq.cli.parsing.commands import Failed, count, report
+from walrusmq.cli.parsing.commands import Failed, report
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client import Delivery, Producer
@@ -114,7 +115,7 @@ class Deliveries:
             self._settle_oldest()
         if not self.count and not self._unconfirmed.count:
             return "Nothing was sent."
-        parts = [f"Sent {count(self.count, 'record')} to {self._topic}."]
+        parts = [f"Sent {counted(self.count, 'record')} to {self._topic}."]
         if self._unconfirmed.count:
             parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self.unit)}.")
         lost = [self._lost.describe(self.unit)] if self._lost.count else []

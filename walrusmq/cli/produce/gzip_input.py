@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 
-from walrusmq.runtime.saved_text import UnreadableText
+from walrusmq.runtime.text.saved_text import UnreadableText
 
 GZIP = b"\x1f\x8b\x08"
 MAX_PIECE_BYTES = 256 << 10

@@ -10,7 +10,7 @@ from enum import Enum, auto
 from itertools import islice
 from typing import NoReturn
 
-from walrusmq.runtime.saved_text import MAX_LINE_BYTES, UnreadableText
+from walrusmq.runtime.text.saved_text import MAX_LINE_BYTES, UnreadableText
 
 MAX_PARTS = 1_000_000
 """The most strings, items and fields in one record. Parsed, each takes up to a hundred times the room of its text."""

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from walrusmq.cli.consume.record_lines import BASE64
 from walrusmq.cli.produce.json_values import MAX_PARTS, has_too_many_parts
 from walrusmq.cli.produce.tool_exports import as_dump, tool_of
-from walrusmq.runtime.saved_text import MAX_LINE_BYTES
+from walrusmq.runtime.text.saved_text import MAX_LINE_BYTES
 
 MAX_RECORD_BYTES = MAX_LINE_BYTES
 """The limit for an object that is spread over several lines."""

@@ -11,7 +11,7 @@ from walrusmq.cli.produce.gzip_input import Unpacker
 from walrusmq.cli.produce.json_values import JsonSplitter, on_one_line
 from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, InputRecord, OtherJson, fields_of
 from walrusmq.cli.produce.tool_exports import tool_of
-from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
+from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
     from datetime import tzinfo

@@ -9,10 +9,10 @@ import stat
 from collections import deque
 
 from walrusmq.cli.output.progress import BAR
+from walrusmq.cli.processes.streams import thread_reader
 from walrusmq.cli.produce.gzip_input import GZIP
 from walrusmq.cli.produce.record_formats import RecordReader, Syntax
 from walrusmq.cli.produce.topic_fit import TopicFit
-from walrusmq.runtime.streams import thread_reader
 
 CHUNK_BYTES = 256 << 10
 MAX_AHEAD_BYTES = 32 << 20

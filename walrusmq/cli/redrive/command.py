@@ -12,7 +12,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, command, count, json_option, report, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, command, json_option, report, show_result, tell
 from walrusmq.cli.redrive.dead_letters import CODEC, Origins, TemporarilyUndeliverable, Undeliverable
 from walrusmq.cli.redrive.original_records import WAIT_MS
 from walrusmq.cli.redrive.topic_readers import TopicReaders
@@ -25,6 +25,7 @@ from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets.committed import send_commit
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, REDRIVE_CURSOR, OffsetCommitRequest
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.producer.batch import Delivery
@@ -108,7 +109,7 @@ async def redrive(
         "skipped": run.skipped,
         "stopped_at": [{"partition": where.partition, "offset": offset} for where, offset in run.stopped_at.items()],
     }
-    parts = [f"{count(number, 'letter')} to {name}" for name, number in sorted(run.sent.items())]
+    parts = [f"{counted(number, 'letter')} to {name}" for name, number in sorted(run.sent.items())]
     text = f"{'would send' if dry_run else 'sent'} {', '.join(parts) or 'no letters'}"
     show_result(as_json, result, text + (f", passing over {run.skipped:,}" if run.skipped else ""))
     return FAILED if run.stopped_at else 0
@@ -160,7 +161,7 @@ class Redrive:
                 continue
 
             await self._send(where, dead_letters)
-            BAR.show(f"{where}: {count(self.sent.total(), 'letter')}", dead_letters[-1].offset - start, end - start)
+            BAR.show(f"{where}: {counted(self.sent.total(), 'letter')}", dead_letters[-1].offset - start, end - start)
 
             at_once = DEAD_LETTERS_PER_COMMIT
             if self._left is not None:

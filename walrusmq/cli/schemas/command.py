@@ -11,8 +11,9 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.registries import named_registry, named_url, registry_options, schema_errors
 from walrusmq.cli.output.terminal import show_document, show_line
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.cli.parsing.paths import ExpandedPath
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.registry.registry import SchemaRegistry
@@ -147,4 +148,6 @@ async def delete(subject: str, version: int | None, permanent: bool, yes: bool, 
         what = "all versions" if version is None else f"version {version}"
         confirm(f"Delete {what} of {subject}{' for good' if permanent else ''}?")
     gone = await _registry().delete(subject, version, permanent=permanent)
-    show_result(as_json, {"subject": subject, "versions": gone}, f"deleted {count(len(gone), 'version')} of {subject}")
+    show_result(
+        as_json, {"subject": subject, "versions": gone}, f"deleted {counted(len(gone), 'version')} of {subject}"
+    )

@@ -12,7 +12,7 @@ import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, tell
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.acls import (
     USER_PREFIX,
@@ -26,6 +26,7 @@ from walrusmq.protocol.acls import (
     full_principal,
     named_resources,
 )
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -133,7 +134,7 @@ async def add(as_json: bool, bootstrap: Servers, **given: Any) -> None:
             raise click.UsageError(f"this rule would never apply: {why}")
     async with _admin(bootstrap) as admin:
         await admin.create_acls(rules)
-    _show(rules, as_json, f"Added {count(len(rules), 'rule')}:")
+    _show(rules, as_json, f"Added {counted(len(rules), 'rule')}:")
 
 
 @acls.command(
@@ -162,10 +163,10 @@ async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> 
         if not (is_exact or yes):
             if not as_json:
                 _show(found, as_json)
-            confirm(f"Remove {count(len(found), 'rule')}?")
+            confirm(f"Remove {counted(len(found), 'rule')}?")
         removed = await admin.delete_acls(found)
 
-    _show(removed, as_json, f"Removed {count(len(removed), 'rule')}:")
+    _show(removed, as_json, f"Removed {counted(len(removed), 'rule')}:")
 
 
 def _rules(

@@ -11,8 +11,8 @@ import click
 from walrusmq.certificates import DEFAULT_DAYS, MAX_DAYS, CertificateError, Certificates, make_certificates
 from walrusmq.cli.parsing.commands import Failed, command, json_option, tell
 from walrusmq.cli.parsing.paths import ExpandedPath
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.shell_commands import UnsafeWord, command_line
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.text.shell_commands import UnsafeWord, command_line
 from walrusmq.runtime.tls.certificate import host_names
 
 

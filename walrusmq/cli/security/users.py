@@ -17,7 +17,7 @@ from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, s
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.text.shell_commands import command
 
 
 @click.group("users", cls=Group)

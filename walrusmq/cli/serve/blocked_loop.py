@@ -13,7 +13,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-from walrusmq.runtime.disk_health import DiskHealth
+from walrusmq.runtime.disk.disk_health import DiskHealth
 
 logger = logging.getLogger("walrusmq.disk")
 

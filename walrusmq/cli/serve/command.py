@@ -23,15 +23,15 @@ from walrusmq.cli import FAILED, REMOVED
 from walrusmq.cli.connecting.local_brokers import published
 from walrusmq.cli.output.terminal import say
 from walrusmq.cli.parsing.paths import ExpandedPath
+from walrusmq.cli.processes.signals import capture_stop_signals, stop_this_process
+from walrusmq.cli.processes.streams import run_server
 from walrusmq.cli.serve.blocked_loop import watch_loop
 from walrusmq.cli.serve.log_lines import aim_logged_commands, log_to_stderr
 from walrusmq.cli.serve.ready_file import JsonFile, Readiness
 from walrusmq.cli.serve.settings_command import PRESET, settings_command
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.process import collect_garbage_quickly, skip_slow_imports
-from walrusmq.runtime.signals import capture_stop_signals, stop_this_process
-from walrusmq.runtime.streams import run_server
+from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.limits.process import collect_garbage_quickly, skip_slow_imports
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ import click
 
 from walrusmq.cli.output.terminal import printable
 from walrusmq.cli.parsing.commands import colors_wanted
-from walrusmq.runtime.shell_commands import aim, drop_fragile_commands
 from walrusmq.runtime.system import system
+from walrusmq.runtime.text.shell_commands import aim, drop_fragile_commands
 
 #: The attributes of every record. Any other attribute came from ``extra=``, and is shown in the line.
 _STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", None, None))) | {"message", "asctime", "taskName"}

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from walrusmq.runtime import shared_files
+from walrusmq.runtime.disk import shared_files
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,8 +7,8 @@ import socket
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.settings import SETTINGS, SettingError, Settings
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.sockets import bound_socket, by_holder
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import bound_socket, by_holder
 
 LISTENERS = ("listen", "http.listen", "internal.listen", "gateway.listen")
 

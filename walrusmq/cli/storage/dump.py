@@ -12,13 +12,14 @@ from walrusmq.broker.partitions.inspection import Batch, Corruption, Inspection,
 from walrusmq.cli import FAILED
 from walrusmq.cli.consume.record_lines import json_line, shown_line
 from walrusmq.cli.output.terminal import printable
-from walrusmq.cli.parsing.commands import Failed, command, count, json_option
+from walrusmq.cli.parsing.commands import Failed, command, json_option
 from walrusmq.cli.parsing.paths import ExpandedPath
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.runtime import shared_files
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.text.plurals import counted
 
 EXAMPLES = """
     walrusmq dump walrus-data               # check all segments, and show their topics
@@ -210,7 +211,7 @@ def _show_checks(segment: Inspection, as_json: bool) -> None:
     parts = [f"{printable(segment.topic)}/{segment.partition}"] if segment.topic else []
     if segment.batches:
         parts.append(f"offsets {segment.first_offset}-{segment.last_offset}")
-    parts += count(segment.records, "record"), count(segment.size_bytes, "byte")
+    parts += counted(segment.records, "record"), counted(segment.size_bytes, "byte")
     lines = [f"{segment.path}: {', '.join(parts)}", *segment.problems]
     _show(as_json, details, f"{verdict} " + "\n  ".join(map(printable, lines)))
 

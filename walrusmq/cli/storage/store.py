@@ -13,9 +13,10 @@ from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.store_settings import STORE_URL, RestoreUrl
 from walrusmq.cli import FAILED
-from walrusmq.cli.parsing.commands import Failed, Group, count, json_option, tell
+from walrusmq.cli.parsing.commands import Failed, Group, json_option, tell
 from walrusmq.cli.serve.log_lines import log_to_stderr
 from walrusmq.cli.serve.settings_command import SettingOption, SettingsCommand
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.broker.restore.check import CheckResult
@@ -84,7 +85,7 @@ def _print(checked: CheckResult, snapshot_url: str) -> None:
     if checked.corrupt_snapshot:
         tell(f"a restore would lack the latest changes, since this snapshot can't be read: {checked.corrupt_snapshot}")
     if survey.missing:
-        tell(f"a restore would lack {count(len(survey.missing), 'segment')}")
+        tell(f"a restore would lack {counted(len(survey.missing), 'segment')}")
     elif not checked.corrupt_snapshot:
         tell("all objects are intact")
 

@@ -13,7 +13,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.output.configs import OF_TOPIC, described_configs, source_text
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import is_terminal
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, count, json_option, listed, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, listed, show_result, tell
 from walrusmq.cli.parsing.moments import parse_moment
 from walrusmq.cli.topics.replicas import (
     AUTO,
@@ -35,6 +35,7 @@ from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
@@ -153,12 +154,12 @@ async def create(
             await admin.alter_replicas(name, AUTO)  # the broker has a default of its own
 
     if partitions not in (None, len(made.partitions)):
-        has = count(len(made.partitions), "partition")
+        has = counted(len(made.partitions), "partition")
         tell(f"{name} keeps its {has}, although you asked for {partitions}.", err=True)
 
     if is_new or as_json:
         result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
-        show_result(as_json, result, f"created {name} with {count(len(made.partitions), 'partition')}")
+        show_result(as_json, result, f"created {name} with {counted(len(made.partitions), 'partition')}")
     else:
         tell(f"{name} already exists", err=True)
 
@@ -273,9 +274,9 @@ async def _records(admin: Admin, details: dict[str, Any]) -> int:
 def _show(details: dict[str, Any], record_count: int, replication: Replication) -> None:
     partitions = details["partitions"]
     led = [partition for partition in partitions if partition["end_offset"] is not None]
-    records = count(record_count, "record")
+    records = counted(record_count, "record")
     where = "" if len(led) == len(partitions) else " in those that have a leader"
-    tell(f"{details['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
+    tell(f"{details['topic']}: {counted(len(partitions), 'partition')}, {records}{where}")
 
     rows = [
         (
@@ -425,13 +426,13 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
         if not yes and any(plan.starts for plan in plans):
             which = "all that it has" if before is None else f"those before {before.astimezone():%Y-%m-%d %H:%M:%S %z}"
             for plan in plans:
-                tell(f"{plan.topic} would lose {count(plan.records, 'record')}: {which}.", err=True)
+                tell(f"{plan.topic} would lose {counted(plan.records, 'record')}: {which}.", err=True)
             confirm("Delete them?")
 
         for plan in plans:
             await delete_records(admin, plan)
             result = {"topic": plan.topic, "records": plan.records}
-            show_result(as_json, result, f"purged {count(plan.records, 'record')} from {plan.topic}")
+            show_result(as_json, result, f"purged {counted(plan.records, 'record')} from {plan.topic}")
 
     if leaderless := [where for plan in plans for where in plan.leaderless]:
         raise Failed(f"without a leader, {listed(leaderless)} can't be purged. A lower retention.ms still frees a disk")

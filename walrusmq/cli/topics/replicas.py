@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import click
 
-from walrusmq.cli.parsing.commands import count
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
@@ -73,7 +73,9 @@ class Replication:
         else:
             why = ""
 
-        lacking = f"too few for {count(self.lacking_segments, 'segment')}" if self.lacking_segments else "all complete"
+        lacking = (
+            f"too few for {counted(self.lacking_segments, 'segment')}" if self.lacking_segments else "all complete"
+        )
         return f"copies: {self.count}{why}, {lacking}"
 
 

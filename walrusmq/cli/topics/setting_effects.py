@@ -9,7 +9,7 @@ from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.shell_commands import command
+from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin

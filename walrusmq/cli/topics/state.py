@@ -12,7 +12,7 @@ import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_nodes
-from walrusmq.cli.parsing.commands import Failed, command, count
+from walrusmq.cli.parsing.commands import Failed, command
 from walrusmq.client.errors import check
 from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets.topic_pages import SEALED_PER_PAGE, pages
@@ -23,6 +23,7 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponsePartition,
     TopicRequest,
 )
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -51,7 +52,7 @@ async def state(topic: str, partition: int, all_partitions: bool, bootstrap: Ser
         states = {found.partition_index: _state(found, live) for found in await partitions_of(topic, admin, only)}
         if not all_partitions and partition not in states:
             present = len(await partitions_of(topic, admin, sealed_segment_limit=0))
-            raise Failed(f"topic {topic} has {count(present, 'partition')}, numbered from 0")
+            raise Failed(f"topic {topic} has {counted(present, 'partition')}, numbered from 0")
     indent = 2 if sys.stdout.isatty() else None
     click.echo(json.dumps(states if all_partitions else states[partition], indent=indent))
 

@@ -54,7 +54,7 @@ from walrusmq.protocol.messages.list_groups import ListGroupsRequest
 from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 CLUSTER_DEFAULT = -1
 """Requests the default number of partitions or replicas."""

@@ -15,7 +15,7 @@ from walrusmq.client.handlers import LAST_RETRY_S, described, is_own_cancellatio
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.timing.backoff import Backoff
 
 FIRST_RETRY_S = 0.1
 

@@ -12,7 +12,7 @@ from walrusmq.client.errors import ClientError, SchemaUnavailable, Unreadable
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 MAX_BATCH_S = 0.5
 """A batch ends once its deserializers have run for this long, because no heartbeat is sent meanwhile."""

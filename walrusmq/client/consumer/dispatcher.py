@@ -27,8 +27,8 @@ from walrusmq.client.handlers import CANCEL_S, FIRST_WARNING_S, IN_HANDLER, desc
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import TURN_S, client_clock
 from walrusmq.client.network.connection import SILENCE_S
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.plurals import some_of
+from walrusmq.runtime.text.plurals import some_of
+from walrusmq.runtime.timing.clock import perf_counter
 
 WAITING_PER_WORKER = 16
 """How far a partition reads past its busy lanes. With as many keys as workers, 94% of the workers then find a job."""

@@ -26,7 +26,7 @@ from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, find_some_offsets
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchResponse, PartitionData
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 LEADERS = -1
 OFFSETS = -2

@@ -15,7 +15,7 @@ weak reference shows which instruction was running then. We accept a ``break`` o
 In any doubt, we report that there was no ``break``. At worst, the group then gets one record twice, whereas the
 opposite mistake would lose a record.
 
-To support a new Python, add it to `TESTED_VERSIONS`, and run ``tests/client/test_loop_exits.py`` where it is installed.
+To support a new Python, add it to `TESTED_VERSIONS`, and run ``test_loop_exits.py`` where it is installed.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from walrusmq.client.errors import ClientError
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 CHECK_S = 0.25
 

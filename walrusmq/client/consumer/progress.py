@@ -22,7 +22,7 @@ from walrusmq.client.handlers import (
     described,
 )
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 T = TypeVar("T")
 Holder = asyncio.Task[Any] | threading.Thread

@@ -34,8 +34,8 @@ from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing.clock import perf_counter
 
 GAP_SHARE = 0.5
 """In this part of the time for a stop or a revocation, ``process`` may still fill gaps: see ``dispatcher``."""

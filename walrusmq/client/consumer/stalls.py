@@ -16,7 +16,7 @@ from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.progress import HandedRecords, Holdup
 from walrusmq.client.handlers import FIRST_WARNING_S, NEXT_WARNING_S
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 CHECK_S = 1.0
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from walrusmq.client.consumer.positions import NO_OFFSET, Position
 from walrusmq.client.records import Record
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.timing.backoff import Backoff
 
 JOB_OVERHEAD_BYTES = 400
 """Roughly what Python needs for a job and its record, beside the key and the value."""

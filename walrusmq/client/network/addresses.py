@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from walrusmq.runtime.address import address_text
+from walrusmq.runtime.network.address import address_text
 
 DEFAULT_PORT = 9092
 THIS_MACHINE = "127.0.0.1"

@@ -9,7 +9,7 @@ from walrusmq.client.errors import ClientError, ConnectError, Timeout
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.timing.backoff import Backoff
 
 FIRST_BACKOFF_S = 0.02
 LAST_BACKOFF_S = 1.0

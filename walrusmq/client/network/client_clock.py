@@ -12,7 +12,7 @@ from math import inf
 from typing import Any, Protocol
 from weakref import WeakSet, WeakValueDictionary
 
-from walrusmq.runtime.awake_clock import PULSE_S, AwakeClock
+from walrusmq.runtime.timing.awake_clock import PULSE_S, AwakeClock
 
 TURN_S = 0.01
 """How long a consumer hands out records before the event loop and the other partitions get their turn."""

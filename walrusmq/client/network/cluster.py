@@ -32,9 +32,9 @@ from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from walrusmq.runtime.address import HostPort, address_text, is_ip_address, is_loopback
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.dialing import first_to_connect
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.network.address import HostPort, address_text, is_ip_address, is_loopback
+from walrusmq.runtime.network.dialing import first_to_connect
 
 CONNECT_TIMEOUT_S = 4.0
 """The timeout per address. A missing broker must be reported within five seconds."""

@@ -32,10 +32,10 @@ from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.address import address_text
-from walrusmq.runtime.dialing import dial, first_to_connect, most_telling
-from walrusmq.runtime.resolver import resolve
-from walrusmq.runtime.sockets import keep_alive
+from walrusmq.runtime.network.address import address_text
+from walrusmq.runtime.network.dialing import dial, first_to_connect, most_telling
+from walrusmq.runtime.network.resolver import resolve
+from walrusmq.runtime.network.sockets import keep_alive
 from walrusmq.runtime.system import system
 
 MAX_RESPONSE_BYTES = 256 << 20

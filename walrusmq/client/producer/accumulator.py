@@ -19,7 +19,7 @@ from walrusmq.client.errors import ClientError, TransactionAborted
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Batch, Delivery, Losses, PartitionQueue, ProducerIdentity
 from walrusmq.client.producer.partitioner import partition_for
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 MAX_SEQUENCE = 2**31 - 1
 """Sequence numbers wrap to 0 after this."""

@@ -34,7 +34,7 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceData,
 )
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 MAX_PASS_BYTES = 512 << 10
 MAX_PASS_BATCHES = 100

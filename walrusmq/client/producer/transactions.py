@@ -35,7 +35,7 @@ from walrusmq.client.network.cluster import GRACE_S, Cluster
 from walrusmq.client.producer.accumulator import Accumulator
 from walrusmq.client.producer.transaction_requests import ENDED, NOT_OPEN, OLD_EPOCH, TransactionRequests
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 MAX_ID_BYTES = 2**15 - 1
 MAX_TIMEOUT_MS = 2**31 - 1

@@ -12,7 +12,7 @@ from weakref import WeakSet
 
 from walrusmq.client.errors import Closed
 from walrusmq.client.producer.accumulator import Accumulator
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 log = logging.getLogger("walrusmq.client")
 

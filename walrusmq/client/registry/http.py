@@ -17,10 +17,10 @@ from urllib.parse import quote, unquote, urlsplit
 
 from walrusmq.client.errors import ClientError, check_positive
 from walrusmq.client.network.failed_paths import FailedPaths
-from walrusmq.runtime.address import address_text
-from walrusmq.runtime.daemon_threads import is_exiting
-from walrusmq.runtime.dialing import dial_blocking, most_telling
-from walrusmq.runtime.resolver import resolve_blocking
+from walrusmq.runtime.network.address import address_text
+from walrusmq.runtime.network.dialing import dial_blocking, most_telling
+from walrusmq.runtime.network.resolver import resolve_blocking
+from walrusmq.runtime.work.daemon_threads import is_exiting
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 MAX_ANSWER_BYTES = 32 << 20

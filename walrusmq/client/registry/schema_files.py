@@ -12,7 +12,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from walrusmq.runtime.saved_text import UnreadableText, read_text
+from walrusmq.runtime.text.saved_text import UnreadableText, read_text
 from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.json_text import without_comments
 from walrusmq.schemas.schema import InvalidSchema

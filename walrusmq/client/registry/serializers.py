@@ -15,8 +15,8 @@ from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.client.registry.schema_files import SchemaFile, schema_from
-from walrusmq.runtime.bounded_dict import BoundedDict
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.schemas.building import Builder
 from walrusmq.schemas.formats import require
 from walrusmq.schemas.framing import frame, unframe

@@ -43,7 +43,7 @@ from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Rules, Work
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, with_lock
 from walrusmq.client.share.session import Acknowledgement
 from walrusmq.client.tracing import Tracer, for_client
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 DEFAULT_MAX_RECORDS = 100
 MAX_FAILURES = 10_000

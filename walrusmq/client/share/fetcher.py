@@ -32,7 +32,7 @@ from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limi
 from walrusmq.client.share.session import OPEN, Report, Sent, ShareSession
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 LEADERS = -1
 """The `BackgroundJobs` key for looking up leaders. The key for connecting to a node is that node's id."""

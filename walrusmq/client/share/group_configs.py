@@ -10,7 +10,7 @@ from walrusmq.client.configs import GROUP, configs_in, describe_request, ensure_
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.share.records import Limit
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 RESET = "share.auto.offset.reset"
 ISOLATION = "share.isolation.level"

@@ -20,7 +20,7 @@ from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
-from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.timing.backoff import Backoff
 
 SHARE_FETCH = 78
 NEEDED_VERSION = 2

@@ -34,8 +34,8 @@ from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.plurals import first_few
+from walrusmq.runtime.text.plurals import first_few
+from walrusmq.runtime.timing.clock import perf_counter
 
 DEFAULT_RETRY_DELAY_MS = 100
 DEFAULT_OUTAGE_MS = 60_000

@@ -21,7 +21,7 @@ from walrusmq.protocol.errors import CorruptMessage
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import unpack
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 
 
 class AcknowledgeType(IntEnum):

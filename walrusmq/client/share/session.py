@@ -23,7 +23,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 
 OPEN = 0
 CLOSE = -1

@@ -15,8 +15,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
-from walrusmq.runtime.daemon_threads import is_exiting, try_to_start
-from walrusmq.runtime.loop_thread import LoopThread
+from walrusmq.runtime.work.daemon_threads import is_exiting, try_to_start
+from walrusmq.runtime.work.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
 """How long a stopping loop waits for its remaining tasks. Those were cancelled earlier, and usually end at once."""

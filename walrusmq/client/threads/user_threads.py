@@ -16,7 +16,7 @@ from walrusmq.client.handlers import (
     check_handler,
 )
 from walrusmq.client.share.consumer import ShareConsumer
-from walrusmq.runtime.tasks import shielded
+from walrusmq.runtime.work.tasks import shielded
 
 R = TypeVar("R")
 

@@ -24,7 +24,7 @@ from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka
 from walrusmq.kafka_images.commands.rpk import redpanda, rpk
 from walrusmq.kafka_images.commands.stand_in import StandIn, StandInGroup
 from walrusmq.kafka_images.commands.zookeeper import zookeeper_server_start
-from walrusmq.runtime.dialing import dial_blocking
+from walrusmq.runtime.network.dialing import dial_blocking
 
 #: How long ``nc -z`` waits without ``-w``.
 CONNECT_TIMEOUT_S = 10.0

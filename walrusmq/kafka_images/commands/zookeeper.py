@@ -9,7 +9,7 @@ from contextlib import suppress
 import click
 
 from walrusmq.cli.parsing.commands import Failed, command, tell
-from walrusmq.runtime.saved_text import UnreadableText, read_text
+from walrusmq.runtime.text.saved_text import UnreadableText, read_text
 
 USUAL_PORT = 2181
 

@@ -6,8 +6,8 @@ import json
 import os
 
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime import shared_files
-from walrusmq.runtime.saved_text import read_text
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.text.saved_text import read_text
 
 #: The name begins with a dot, so that a data folder with only this file still counts as empty.
 NAME = ".formatted-users"

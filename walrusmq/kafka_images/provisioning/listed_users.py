@@ -21,8 +21,8 @@ from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.sources import quote_text
 from walrusmq.protocol.errors import ResourceNotFound
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_durably
+from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.whole_files import read_whole, write_durably
 
 logger = logging.getLogger("walrusmq.logins")
 

@@ -15,7 +15,7 @@ from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.kafka_images.provisioning import formatted_users
 from walrusmq.protocol.errors import DuplicateResource, KafkaError, TopicAlreadyExists
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from walrusmq.runtime import shared_files
+from walrusmq.runtime.disk import shared_files
 
 logger = logging.getLogger("walrusmq.node")
 

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.protection import GUARDS, is_blank_guard
 from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, Source, is_service_link, quote_text
-from walrusmq.runtime.plurals import first_few
-from walrusmq.runtime.properties import backslash_advice, entries, unescaped
-from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text, unquoted
+from walrusmq.runtime.text.plurals import first_few
+from walrusmq.runtime.text.properties import backslash_advice, entries, unescaped
+from walrusmq.runtime.text.saved_text import UnreadableText, read_password, read_text, unquoted
 
 #: Kafka has about 400 settings.
 MAX_ENTRIES = 2000

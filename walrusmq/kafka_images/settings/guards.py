@@ -21,7 +21,7 @@ from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted
 from walrusmq.kafka_images.settings.image import CLIENT_PORT
 from walrusmq.kafka_images.settings.ports import Port, ports_in, protocols_in
 from walrusmq.kafka_images.settings.protection import BETWEEN_NODES, CLIENT_AUTH
-from walrusmq.runtime.address import Address, is_loopback
+from walrusmq.runtime.network.address import Address, is_loopback
 
 #: If one of these native settings is given, `BETWEEN_NODES` is the protocol of our internal port. In Kafka, it selects
 #: one of the listeners.

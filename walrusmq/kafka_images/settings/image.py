@@ -17,9 +17,9 @@ from walrusmq.broker.settings.value_types import LOOPBACK
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, is_present
 from walrusmq.kafka_images.settings.ports import ports_in
 from walrusmq.kafka_images.settings.start_line import is_untouched
-from walrusmq.runtime.address import Address, is_loopback
-from walrusmq.runtime.saved_text import unquoted
-from walrusmq.runtime.sockets import is_wildcard
+from walrusmq.runtime.network.address import Address, is_loopback
+from walrusmq.runtime.network.sockets import is_wildcard
+from walrusmq.runtime.text.saved_text import unquoted
 
 DATA_FOLDER = "/data"
 CLIENT_PORT = 9092

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from walrusmq.runtime.saved_text import UnreadableText, unquoted
+from walrusmq.runtime.text.saved_text import UnreadableText, unquoted
 
 FLAGS = ("required", "requisite", "sufficient", "optional")
 OPTIONS_ADVICE = 'must list each user as user_NAME="PASSWORD", with straight quotes'

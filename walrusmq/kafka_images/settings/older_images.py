@@ -8,7 +8,7 @@ from typing import NamedTuple
 from walrusmq.broker.settings.listeners import PLAINTEXT
 from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.kafka_images.settings.ports import ports_in
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.runtime.text.saved_text import unquoted
 
 #: This bounds the startup time, since each topic is a separate write to the metadata log.
 MAX_TOPICS = 1000

@@ -10,7 +10,7 @@ from walrusmq.broker.settings.sources import Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES, plain_text
 from walrusmq.broker.settings.value_types import LOOPBACK, PLAIN_SCHEMES, AddressText, ListenersText, NamedAddress
 from walrusmq.kafka_images.settings.given import KafkaSetup
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 _LISTENERS = ListenersText(AddressText(bare_port_host=LOOPBACK))
 

@@ -17,8 +17,8 @@ from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings import jaas
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, is_present, secret_in, unreadable
 from walrusmq.kafka_images.settings.ports import Port, parse_listeners, ports_in
-from walrusmq.runtime.address import is_ip_address, is_loopback
-from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
+from walrusmq.runtime.network.address import is_ip_address, is_loopback
+from walrusmq.runtime.text.saved_text import UnreadableText, read_text, unquoted
 
 #: Where the images of Apache and Confluent look for the files that ``*_FILENAME`` and ``*_CREDENTIALS`` name.
 SECRETS_FOLDER = "/etc/kafka/secrets"

@@ -10,7 +10,7 @@ from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup
 from walrusmq.kafka_images.settings.guards import may_be_protected
 from walrusmq.kafka_images.settings.ports import Port, ports_in
-from walrusmq.runtime.address import Address, is_loopback
+from walrusmq.runtime.network.address import Address, is_loopback
 
 VOTERS = "controller.quorum.voters"
 SERVERS = "controller.quorum.bootstrap.servers"

@@ -17,8 +17,8 @@ from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.bitnami import BITNAMI_VARIABLES
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, Outcome, is_present, kafka_variables, unreadable
 from walrusmq.kafka_images.settings.quorum import imply_secret, is_own_host
-from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address, is_loopback
-from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
+from walrusmq.runtime.network.address import MAX_PORT, REGISTRY_PORT, Address, is_loopback
+from walrusmq.runtime.text.saved_text import UnreadableText, read_text, unquoted
 
 #: Our replacement for ``redpanda start`` passes its arguments in this variable, separated by spaces.
 VARIABLE = "_WALRUS_REDPANDA_START"

@@ -19,7 +19,7 @@ from walrusmq.kafka_images.settings.ports import imply_controller_listener, impl
 from walrusmq.kafka_images.settings.protection import refuse_misspelt_protection, translate_protection
 from walrusmq.kafka_images.settings.quorum import translate_quorum
 from walrusmq.kafka_images.settings.zookeeper import find_other_brokers
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 
 #: Where a setting has several names, the first that is given wins, as in Kafka.
 SYNONYMS = (

@@ -14,7 +14,7 @@ from walrusmq.broker.data_folder import IDENTITY_NAME, KAFKAS_IDENTITY_NAME
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.kafka_images.settings import image
 from walrusmq.kafka_images.settings.given import KafkaSetup
-from walrusmq.runtime.saved_text import read_text
+from walrusmq.runtime.text.saved_text import read_text
 
 #: Container engines keep an unnamed volume under a random id.
 _UNNAMED = re.compile(r"/volumes/[0-9a-f]{64}(?:/_data)?\Z")

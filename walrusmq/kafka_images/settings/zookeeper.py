@@ -17,7 +17,7 @@ from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.kafka_images.settings.guards import may_be_protected
 from walrusmq.kafka_images.settings.ports import ports_in
 from walrusmq.kafka_images.settings.quorum import CHOOSE, INTERNAL_PORT, JOIN_BY_HAND, SERVERS, VOTERS, imply_secret
-from walrusmq.runtime.address import Address, is_ip_address, is_loopback
+from walrusmq.runtime.network.address import Address, is_ip_address, is_loopback
 
 ZOOKEEPER = "zookeeper.connect"
 ZOOKEEPER_PORT = 2181

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, cast
 
 from walrusmq._pickling import PicklableError
-from walrusmq.runtime.sockets import set_low_water
+from walrusmq.runtime.network.sockets import set_low_water
 
 #: The most bytes that one record takes on the wire (RFC 5246, 6.2.3).
 MAX_RECORD_BYTES = 5 + (1 << 14) + 2048

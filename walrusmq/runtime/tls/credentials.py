@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from walrusmq._extras import the_extra
-from walrusmq.runtime import shared_files
-from walrusmq.runtime.shell_commands import backticked, quote
+from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.text.shell_commands import backticked, quote
 from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 
 #: The size limit for a PEM file. A bundle of all public CAs is a fifth of this size.

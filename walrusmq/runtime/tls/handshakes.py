@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from walrusmq.runtime.address import address_text
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.dialing import dial
-from walrusmq.runtime.resolver import resolve
-from walrusmq.runtime.sockets import has_hung_up
+from walrusmq.runtime.network.address import address_text
+from walrusmq.runtime.network.dialing import dial
+from walrusmq.runtime.network.resolver import resolve
+from walrusmq.runtime.network.sockets import has_hung_up
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.runtime.tls.certificate import public_key, read_certificate
 from walrusmq.runtime.tls.connection import RECEIVE_BYTES, NotTls, TlsConnection
 from walrusmq.runtime.tls.credentials import Credentials

@@ -17,7 +17,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.testing.arguments import check_seconds
 from walrusmq.testing.at_least_once.fixes import (
     COMMIT_WHOLE_BATCHES,

@@ -20,7 +20,7 @@ from walrusmq.broker.handlers.produce import copy_batches
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.testing.faults.aims import api_name, part_of, partitions_of, topic_name
 from walrusmq.testing.faults.injection import Handler, api_named
 from walrusmq.testing.faults.refusals import refuse_part

@@ -12,8 +12,8 @@ from contextlib import AbstractContextManager
 from signal import Signals
 from typing import TYPE_CHECKING
 
-from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.testing.crashes import failures
 from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
 from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from signal import Signals
 from typing import NamedTuple
 
-from walrusmq.runtime.plurals import first_few
+from walrusmq.runtime.text.plurals import first_few
 from walrusmq.testing.at_least_once.fixes import START_AT_EARLIEST, Fix, early_commit_fix
 from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Position, Status
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from walrusmq.client.records import HeadersLike, encode_headers
-from walrusmq.runtime.address import BOOTSTRAP_VARIABLES
+from walrusmq.runtime.network.address import BOOTSTRAP_VARIABLES
 from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.testing.arguments import check_seconds
 from walrusmq.testing.crashes.status import Command

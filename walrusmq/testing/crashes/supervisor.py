@@ -14,10 +14,10 @@ from typing import IO, TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.guarded_command import guarding
 from walrusmq.runtime.system import system
 from walrusmq.runtime.system.process_tree import ProcessTree
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.guarded_command import guarding
 from walrusmq.testing.at_least_once.held_output import HeldOutput
 from walrusmq.testing.crashes.service_run import ServiceRun
 from walrusmq.testing.crashes.status import Behaviour, Command, Moment, Position, Status

@@ -16,7 +16,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY, Api
 from walrusmq.protocol.messages.fetch import FetchResponse
 from walrusmq.protocol.schema import schema_of
-from walrusmq.runtime.waits import Deferred
+from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.testing.faults.aims import RequestFilter
 from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.faults.refusals import refuse, refuse_part

@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.add_partitions_to_txn import (
 from walrusmq.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, PartitionData
 from walrusmq.protocol.messages.metadata import MetadataResponse
 from walrusmq.protocol.packed import EncodedElement
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.testing.faults.aims import Chooses, fetch_offsets, part_of, topic_name
 
 #: Unlike an ACL's denial, an injected error also names the member, and has no offsets.

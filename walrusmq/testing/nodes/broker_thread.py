@@ -12,7 +12,7 @@ from collections.abc import Coroutine, Set
 from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
-from walrusmq.runtime.loop_thread import LoopThread, RealTimeLoop
+from walrusmq.runtime.work.loop_thread import LoopThread, RealTimeLoop
 from walrusmq.testing.errors import Forked
 
 __tracebackhide__ = True

@@ -5,8 +5,8 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable
 
-from walrusmq.runtime.clock import SystemClock
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing.clock import SystemClock
 from walrusmq.testing.process.unpatched import patched_now_ms
 
 

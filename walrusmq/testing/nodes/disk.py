@@ -8,7 +8,7 @@ import shutil
 import tempfile
 import weakref
 
-from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.runtime.disk.files import Buffer, OsFiles
 from walrusmq.runtime.system import native
 
 KILLED = "this broker was killed"

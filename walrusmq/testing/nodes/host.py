@@ -10,7 +10,7 @@ from typing import Any, TypeVar, cast
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
 from walrusmq.testing.at_least_once.offset_lookups import OffsetLookups
 from walrusmq.testing.errors import NOT_RUNNING, Forked

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from walrusmq.broker.node import Node
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.testing.errors import Forked
 from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.nodes.clock import Clock

@@ -25,7 +25,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import count_between
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing.at_least_once.commit_check import CommitCheck
 from walrusmq.testing.at_least_once.offset_lookups import Lookup

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import socket
 
-from walrusmq.runtime.address import Address
-from walrusmq.runtime.sockets import bound_sockets
+from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.sockets import bound_sockets
 from walrusmq.runtime.system import system
 
 

@@ -24,7 +24,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, NoReturn
 
-from walrusmq.runtime.process import skip_slow_imports
+from walrusmq.runtime.limits.process import skip_slow_imports
 from walrusmq.runtime.system import system
 from walrusmq.runtime.system.piped_process import claim_pipes
 from walrusmq.testing.nodes.disk import FOLDER_PREFIX

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
 from walrusmq.client.records import Record
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.testing.faults.aims import api_name, fetch_offsets, partitions_of
 from walrusmq.testing.faults.injection import Handler
 from walrusmq.testing.polling import Polling

@@ -11,7 +11,7 @@ from typing import IO, Any
 
 from walrusmq import __version__
 from walrusmq.kafka_images.settings import awaited_lines
-from walrusmq.runtime.address import REGISTRY_PORT
+from walrusmq.runtime.network.address import REGISTRY_PORT
 from walrusmq.schemas.formats import require
 from walrusmq.testing.broker import Broker, stand_in
 from walrusmq.testing.without_docker import COUNTS, needs_docker

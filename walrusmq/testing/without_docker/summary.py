@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from walrusmq.runtime.plurals import counted
+from walrusmq.runtime.text.plurals import counted
 from walrusmq.testing.without_docker import COUNTS
 
 KEY = "walrus_containers"

@@ -6,7 +6,7 @@ from support.seeds import seeds
 
 from walrusmq.broker.groups.assigned import assignors
 from walrusmq.broker.groups.assigned.assignors import ASSIGNORS, Subscriber, by_range, share_all_partitions, uniform
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 
 def assign(assignor, subscriptions, sizes, previous=()):

@@ -16,9 +16,9 @@ from walrusmq.broker.groups.assigned import assigned_group
 from walrusmq.broker.groups.assigned.subscriptions import Viewer
 from walrusmq.broker.groups.consumer.consumer_requests import Client
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory
+from walrusmq.broker.re2.patterns import Pattern
 from walrusmq.protocol.errors import ErrorCode, MessageTooLarge, NotCoordinator, StaleMemberEpoch, UnknownMemberId
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from walrusmq.runtime.patterns import Pattern
 
 TOPIC = ["topic-1"]
 FULL = NotCoordinator("the disk is full")

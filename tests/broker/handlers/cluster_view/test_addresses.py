@@ -15,7 +15,7 @@ from walrusmq.broker.handlers.cluster_view.addresses import (
     own_address,
 )
 from walrusmq.broker.metadata.commands import EndSession
-from walrusmq.runtime.address import Address
+from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system.interface import Routes
 
 

@@ -8,7 +8,7 @@ import pytest
 from support.metadata.made_up_images import SEGMENT_BYTES, image_with
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import count_and_survey
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
 

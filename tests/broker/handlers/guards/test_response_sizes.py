@@ -34,7 +34,7 @@ from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
 )
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest
-from walrusmq.runtime import time_slicer
+from walrusmq.runtime.timing import time_slicer
 
 PARTITIONS = 50
 NOTE = "n" * 4000

@@ -3,7 +3,7 @@ from support.metadata.subscriptions import subscription_of, wanted
 
 from walrusmq.broker.handlers.records.fetch_sessions import EVICT_AFTER_S, MAX_EPOCH, FetchSessions
 from walrusmq.protocol.errors import FetchSessionIdNotFound, InvalidFetchSessionEpoch
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 
 def test_an_incremental_request_changes_adds_and_forgets() -> None:

@@ -31,7 +31,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData
 from walrusmq.protocol.packed import PackedArray
-from walrusmq.runtime import time_slicer
+from walrusmq.runtime.timing import time_slicer
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.rollover_reason import RolloverReason

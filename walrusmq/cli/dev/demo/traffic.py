@@ -7,8 +7,9 @@ import itertools
 import json
 from collections import Counter
 
-from walrusmq.cli.parsing.commands import Failed, count
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client import Consumer, Producer
+from walrusmq.runtime.text.plurals import counted
 
 TOPIC = "orders"
 GROUP = "billing"
@@ -73,7 +74,7 @@ class Traffic:
     def summary(self) -> str:
         """A line that says how many records the group has read."""
         read = self._next.total() - self._missing
-        return f"{GROUP} has read {read:,} of {count(self._sent, 'record')}, {self._missing or 'none'} missing"
+        return f"{GROUP} has read {read:,} of {counted(self._sent, 'record')}, {self._missing or 'none'} missing"
 
 
 def _number_in(value: bytes | None) -> int | None:

@@ -27,8 +27,8 @@ from walrusmq.client.offsets.committed import fetch_some_committed
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
-from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.timing.clock import perf_counter
 
 JOINING = "join"
 """JoinGroup and SyncGroup wait for the other members, so they use a separate connection with this name."""

@@ -1,0 +1,1 @@
+"""Clients' regular expressions in RE2's syntax: ``patterns``, with their ``character_classes``."""

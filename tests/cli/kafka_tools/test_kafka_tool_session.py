@@ -1,0 +1,77 @@
+"""Our console tools print what Kafka's own print, and exit with the same codes.
+
+To record the session again, after you have added lines or changed a broker's answer:
+
+    RECORD_SESSION=1 ./run-tests -n 0 -m soak tests/cli/kafka_tools/test_kafka_tool_session.py -k recorded
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from interop.compat.programs import Client, NotHere, Workshop
+from support.external.apache_kafka import running_kafka
+from support.external.kafka_tools import Done, kafka_tools
+from support.external.tool_session import Run, play, run_ours, run_with
+
+from walrusmq.testing import Broker
+
+SESSION = Path(__file__).parents[2] / "data" / "kafka_tools" / "session.txt"
+TOOLS = Client("Kafka's tools", lambda: "4.4.0", "kafka-tools", "tools")
+#: Apache Kafka confirms a change before its broker has applied it, and doesn't say when that has happened.
+SETTLE_S = 1.0
+KAFKA_WITH_ACLS = """
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
+"""
+
+
+@pytest.fixture
+def run_kafkas(workshop: Workshop) -> Iterator[Run]:
+    try:
+        command = workshop.command(TOOLS)
+    except NotHere as reason:
+        pytest.skip(str(reason))
+    with kafka_tools([*command, "--only-stdout"]) as tools:
+        yield run_with(tools)
+
+
+def play_with_walrusmq(run: Run, folder: Path) -> str:
+    with Broker(authorizer="standard", super_users="User:ANONYMOUS") as broker:
+        return play(SESSION.read_text("utf-8"), run, broker.bootstrap_servers, folder)
+
+
+def play_with_kafka(run: Run, folder: Path) -> str:
+    def run_and_settle(words: list[str], reads: str) -> Done:
+        done = run(words, reads)
+        if {"--alter", "--add", "--remove", "--delete"} & set(words):
+            time.sleep(SETTLE_S)
+        return done
+
+    folder.mkdir()
+    with running_kafka(folder, KAFKA_WITH_ACLS) as address:
+        return play(SESSION.read_text("utf-8"), run_and_settle, address, folder)
+
+
+@pytest.mark.slow
+def test_our_tools_print_what_kafkas_tools_have_printed(tmp_path: Path) -> None:
+    assert play_with_walrusmq(run_ours, tmp_path) == SESSION.read_text("utf-8")
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(600)
+def test_the_recorded_output_is_that_of_kafkas_tools(run_kafkas: Run, tmp_path: Path) -> None:
+    played = play_with_walrusmq(run_kafkas, tmp_path)
+    if os.environ.get("RECORD_SESSION"):
+        SESSION.write_text(played, "utf-8")
+    assert played == SESSION.read_text("utf-8")
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(900)
+def test_both_print_the_same_with_apache_kafka(run_kafkas: Run, tmp_path: Path) -> None:
+    assert play_with_kafka(run_ours, tmp_path / "ours") == play_with_kafka(run_kafkas, tmp_path / "kafkas")

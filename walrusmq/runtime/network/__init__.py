@@ -1,0 +1,1 @@
+"""The network: an ``address``, listening ``sockets``, the ``resolver``, and ``dialing``."""
