@@ -24,9 +24,9 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from runtime.disk.files import Buffer, OsFiles
 from support.disks.sectors import SECTOR_BYTES, Sectors
 
+from walrusmq.runtime.disk.files import Buffer, OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
