@@ -12,11 +12,11 @@ from warnings import simplefilter
 
 import pytest
 from simulation.brokers.mistakes import MISTAKES, Mistake, planted, play
-from simulation.brokers.scenarios import PLANS
+from simulation.brokers.scenarios import PLANS, drops
 from simulation.brokers.scene import Script
 from simulation.brokers.world import BrokerWorld, digest
 from simulation.seeds import HASH_SEED, run_seeds
-from support.seeds import one_for_each_check
+from support.seeds import one_for_each_check, seeds
 
 SEEDS = (0, 3, 4)
 """Short seeds with random faults. A repetition runs many more."""
@@ -68,6 +68,12 @@ def test_a_seed_gives_the_same_trace_in_a_new_process_and_after_other_seeds(proc
 @pytest.mark.parametrize("script", PLANS, ids=lambda script: script.__name__)
 def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: Script) -> None:
     check, text = process.submit(play, script).result()
+    assert not check, text
+
+
+@pytest.mark.parametrize("seed", seeds(10, 500))
+def test_a_second_fault_around_a_drop_breaks_no_promise(process: Executor, seed: int) -> None:
+    check, text = process.submit(play, drops.a_second_fault_strikes_during_or_after_a_drop, seed=seed + 1).result()
     assert not check, text
 
 

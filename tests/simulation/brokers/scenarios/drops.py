@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from simulation.brokers.clients import IdempotentProducer
 from simulation.brokers.machine import Machine
 from simulation.brokers.scenarios.links import expect
 from simulation.brokers.scene import LONG_US, Scene, scenario
@@ -125,3 +126,23 @@ def all_nodes_are_told_to_leave_together(scene: Scene) -> None:
     expect(all(machine.node is None or machine.node.is_stopping for machine in scene.machines), "a node still waits")
     scene.until(lambda: all(machine.node is None for machine in scene.machines))
     expect(not (scene.statistics.drops_proposed or scene.statistics.rollovers), "the segment has changed")
+
+
+@scenario(**THREE, patience_us=30 * US_PER_S)
+def a_second_fault_strikes_during_or_after_a_drop(scene: Scene) -> None:
+    """The seed chooses both faults, their nodes, and the time between the drop's proposal and the second one."""
+    chance = scene.random("second fault")
+    faults = scene.faults
+    scene.keep_writing(IdempotentProducer(scene, "steady", scene.where))
+    scene.wait(chance.randrange(50, 150))
+
+    first = chance.choice([faults.kill, faults.leave, faults.cut_power])
+    first(chance.choice(scene.machines[:2]), 6 * US_PER_S)
+    scene.until(lambda: scene.statistics.drops_proposed)
+    scene.run_for(int(chance.choice([0, 3_000, 15_000, 500_000]) * chance.random()))
+
+    stops = [faults.kill, faults.leave, faults.cut_power, faults.cut_all_power, faults.die_at_work]
+    delays = [faults.freeze, faults.isolate, faults.deafen, faults.reset, faults.stall_disk]
+    second = chance.choice(stops + delays)
+    second(chance.choice([machine for machine in scene.machines if machine.node]), chance.randrange(2 * US_PER_S))
+    scene.wait(chance.randrange(500))

@@ -181,9 +181,9 @@ class Group:
 
     async def _take_part(self) -> None:
         while True:
+            self._until_stuck = until_stuck = asyncio.timeout(None)
             try:
-                async with asyncio.timeout(None) as until_stuck:
-                    self._until_stuck = until_stuck
+                async with until_stuck:
                     await self._stay_joined()
             except TimeoutError:
                 if not until_stuck.expired():
