@@ -137,12 +137,13 @@ def a_second_fault_strikes_during_or_after_a_drop(scene: Scene) -> None:
     scene.wait(chance.randrange(50, 150))
 
     first = chance.choice([faults.kill, faults.leave, faults.cut_power])
-    first(chance.choice(scene.machines[:2]), 6 * US_PER_S)
+    first(chance.choice(scene.machines[:2]), 3 * US_PER_S)
     scene.until(lambda: scene.statistics.drops_proposed)
     scene.run_for(int(chance.choice([0, 3_000, 15_000, 500_000]) * chance.random()))
 
     stops = [faults.kill, faults.leave, faults.cut_power, faults.cut_all_power, faults.die_at_work]
     delays = [faults.freeze, faults.isolate, faults.deafen, faults.reset, faults.stall_disk]
     second = chance.choice(stops + delays)
-    second(chance.choice([machine for machine in scene.machines if machine.node]), chance.randrange(2 * US_PER_S))
-    scene.wait(chance.randrange(500))
+    duration_us = chance.randrange(3 * US_PER_S // 2)
+    second(chance.choice([machine for machine in scene.machines if machine.node]), duration_us)
+    scene.run_for(duration_us)
