@@ -156,3 +156,24 @@ async def test_a_slow_deserializer_costs_neither_a_session_nor_a_lock(world, kin
                 break
 
     assert values == list(range(70))
+
+
+@pytest.mark.parametrize("turns", range(0, 40, 8))
+@in_virtual_time
+async def test_a_leader_that_closes_in_the_middle_of_a_join_commits_its_work(world, turns):
+    address = world.node.bootstrap_servers
+    await fill(address, "t", 3, 1)
+    first, second = (Consumer(address, "t", group="g", group_protocol="classic") for _ in range(2))
+
+    async with first:
+        assert len([record async for record in first.read(until="end")]) == 3
+        await asyncio.sleep(0.9)  # until shortly before the next heartbeat
+        joining = asyncio.create_task(second.start())
+        while not first._member.is_joining:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        for _ in range(turns):
+            await asyncio.sleep(0)
+
+    await joining
+    async with second:
+        assert await second.committed(TopicPartition("t", 0)) == 3

@@ -29,6 +29,7 @@ from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDesc
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.tasks import SharedWork
 
 JOINING = "join"
 """JoinGroup and SyncGroup wait for the other members, so they use a separate connection with this name."""
@@ -79,6 +80,10 @@ class Group:
         """None in the classic protocol."""
         self._expects_change = False
         """Whether the group's assignment may not yet reflect this member's join, or a change of its topics."""
+        self._round = SharedWork()
+        """A classic JoinGroup with its SyncGroup. Between the two, the group takes no commit. So a round goes on
+        after the joining task is cancelled, until the member has made its last commit.
+        """
         self._heartbeat_lock = asyncio.Lock()
         self._interval_changed = asyncio.Event()
 
@@ -129,13 +134,12 @@ class Group:
                 await self._give_up(self._listeners.on_revoked, member.owned)
         finally:
             self._heartbeats.cancel()
+            await self._round.end()
             await asyncio.wait([self._heartbeats])
             await self._send_leave(max(left_s, RETRY_S))
 
     async def _stop_and_commit(self, timeout_s: float) -> None:
-        self.member.is_joining = False
         self._reader.stop()
-
         async with self._best_effort("commit for", timeout_s):
             await self.committer.wait_for_pending()
             if not self.member.has_lost:
@@ -209,6 +213,7 @@ class Group:
         reader.is_rebalancing = True
         self._outages.end(JOINING)
         await self._stop_and_commit(LEAVE_TIMEOUT_S)
+        await self._round.end()
 
         async with self._heartbeat_lock:
             member.generation = NO_GENERATION
@@ -229,7 +234,6 @@ class Group:
             try:
                 await self._join()
             except ClientError as error:
-                self.member.is_joining = False
                 self._record_or_raise(JOINING, error)
                 await asyncio.sleep(RETRY_S)
                 continue
@@ -408,19 +412,7 @@ class Group:
             if member.has_lost:
                 await self._lose()
 
-            member.is_joining = True
-            member.topics = topics.subscription.topics
-            response = await self._ask(member.join_request())
-            member.is_joining = False
-            if not member.handle_join(response):
-                continue
-
-            names = member.topics | member.topics_of_all()
-            await self._cluster.refresh(names)
-            self._must_join.clear()
-            topics.follow(names)
-            response = await self._ask(member.sync_request(topics.counts))
-            partitions = member.handle_sync(response)
+            partitions = await self._round.outcome(JOINING, self._join_and_sync)
             if partitions is None:
                 continue
 
@@ -429,6 +421,28 @@ class Group:
             await self._begin(partitions - member.owned)
             if not gone and member.topics == topics.subscription.topics:
                 return
+
+    async def _join_and_sync(self) -> Partitions | None:
+        """Return the member's partitions in the next generation, or None if it must join again."""
+        member = self.member
+        topics = self._reader.topics
+        member.topics = topics.subscription.topics
+
+        member.is_joining = True
+        try:
+            response = await self._ask(member.join_request())
+        finally:
+            member.is_joining = False
+        if not member.handle_join(response):
+            return None
+
+        names = member.topics | member.topics_of_all()
+        await self._cluster.refresh(names)
+        self._must_join.clear()
+        topics.follow(names)
+
+        response = await self._ask(member.sync_request(topics.counts))
+        return member.handle_sync(response)
 
     async def _ask(self, request: Any) -> Any:
         """Ask the coordinator, which may make us wait for the other members."""
