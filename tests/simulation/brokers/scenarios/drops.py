@@ -136,7 +136,7 @@ def a_second_fault_strikes_during_or_after_a_drop(scene: Scene) -> None:
     scene.keep_writing(IdempotentProducer(scene, "steady", scene.where))
     scene.wait(chance.randrange(50, 150))
 
-    first = chance.choice([faults.kill, faults.leave, faults.cut_power])
+    first = chance.choice([faults.kill, faults.leave])  # a silent follower counts as lagging, and rolls over
     first(chance.choice(scene.machines[:2]), 3 * US_PER_S)
     scene.until(lambda: scene.statistics.drops_proposed)
     scene.run_for(int(chance.choice([0, 3_000, 15_000, 500_000]) * chance.random()))
