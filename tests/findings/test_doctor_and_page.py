@@ -25,6 +25,7 @@ from walrusmq.broker.monitoring import clients
 from walrusmq.broker.overview import health, live_findings, live_picture
 from walrusmq.certificates import make_certificates
 from walrusmq.cli.doctor.command import diagnose
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings import applications, cluster
 from walrusmq.findings.finding import Verdict, warning
 from walrusmq.protocol.error_codes import ErrorCode
@@ -114,7 +115,7 @@ async def test_what_ails_another_node_is_found_even_through_a_gateway(tmp_path, 
         damaged.write_bytes(bytes(512))
         await shown_by_both(one, "node 2 has set aside 1")
 
-        from_outside = await diagnose("{}:{}".format(*one.gateway_address))
+        from_outside = await diagnose(Servers("{}:{}".format(*one.gateway_address)))
         assert sum("node 2 has set aside" in finding.what for finding in from_outside) == 1
 
         two.services.groups()

@@ -18,6 +18,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
 from walrusmq.cli.doctor.command import diagnose
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, FaultyPart
 
@@ -134,7 +135,9 @@ async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path
     async with replicated_topic(tmp_path, count) as nodes:
         slow = nodes[count]
         with patch.object(type(slow.disk), "usual_sync_s", property(lambda disk: 0.4 * (disk is slow.disk))):
-            found = [each.what for each in await diagnose(nodes[1].bootstrap_servers) if "slow disk" in each.what]
+            found = [
+                each.what for each in await diagnose(Servers(nodes[1].bootstrap_servers)) if "slow disk" in each.what
+            ]
             assert found == [f"node {count} has a slow disk: a sync takes 400 ms"]
             assert "walrus_disk_sync_seconds 0.4" in await http_get(slow, "/metrics")
 

@@ -23,6 +23,7 @@ from walrusmq.cli.doctor.client_checks import check_applications
 from walrusmq.cli.doctor.command import diagnose
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer
 from walrusmq.client.admin.admin import Writing
+from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.records.batch import Record, encode_batch
 
 
@@ -165,7 +166,7 @@ async def test_doctor_names_a_group_only_if_its_members_do_not_move_while_its_la
         if case != "no new records":
             await write()
         concerns = await check_applications(admin)
-        from_node = [found for found in await diagnose(node.bootstrap_servers) if "hasn't moved" in found.what]
+        from_node = [found for found in await diagnose(Servers(node.bootstrap_servers)) if "hasn't moved" in found.what]
 
     if case == "no new records":
         assert "while records wait: t-0 at offset 0" in from_node.pop().what

@@ -36,6 +36,7 @@ class Node:
     listener = types.SimpleNamespace(ports=[Port("CLIENT", "listen", listen_address)])
     disk, disconnect_without_lease = types.SimpleNamespace(check_count=0, is_watching=False), None
     image = types.SimpleNamespace(nodes=dict())
+    extra_stop_s = 0
     def __init__(self, settings):
         self.has_failed = asyncio.Event()
         self.settings = settings

@@ -10,12 +10,13 @@ from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 from walrusmq.cli.doctor.command import diagnose
+from walrusmq.client.network.servers import Servers
 from walrusmq.findings.finding import Finding, Verdict
 
 
 async def doctors_problems(node: Node) -> list[Finding]:
     """The findings that make ``walrusmq doctor`` exit with 1."""
-    return [finding for finding in await diagnose(node.bootstrap_servers) if finding.verdict is Verdict.BAD]
+    return [finding for finding in await diagnose(Servers(node.bootstrap_servers)) if finding.verdict is Verdict.BAD]
 
 
 #: Findings that depend on the machine that runs the tests.
@@ -24,7 +25,9 @@ OF_THIS_MACHINE = ("GiB free of", "files here", "this installation")
 
 async def complaints(node: Node) -> list[Finding]:
     """The problems and warnings of ``doctor``."""
-    found = [finding for finding in await diagnose(node.bootstrap_servers) if finding.verdict is not Verdict.GOOD]
+    found = [
+        finding for finding in await diagnose(Servers(node.bootstrap_servers)) if finding.verdict is not Verdict.GOOD
+    ]
     return _of_cluster(found)
 
 

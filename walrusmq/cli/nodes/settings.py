@@ -26,7 +26,7 @@ from walrusmq.findings.cluster import UP
 from walrusmq.protocol.messages.describe_cluster import NodeDetails
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsResourceResult
 
-_URL_WITH_LOGIN = re.compile(r"://[^@?]*+[@?]")
+_URL_WITH_LOGIN = re.compile(r"(?s)\A(?>.*?://)[^@?]*+[@?]")
 
 
 class NodeValue(NamedTuple):
