@@ -32,11 +32,10 @@ def test_a_topic_is_created_listed_described_changed_and_deleted(capsys: pytest.
         "orders: 3 partitions, 0 records",
         "PARTITION  LEADER  REPLICAS  IN SYNC  FIRST  END",
         *(f"{number}          node 1  1         1        0      0" for number in range(3)),
-        "cleanup policy: compact (set for this topic)",
-        "retention: no limit with this policy",
         "cleanup.policy=compact",
     ]
-    (warning,) = err.splitlines()
+    warning, *retention = err.splitlines()
+    assert retention == ["cleanup policy: compact (set for this topic)", "retention: no limit with this policy"]
     assert warning.startswith("orders now deletes all but the last record of each key.")
     assert listed()
     assert main(["topics", "delete", "orders", "--yes"]) == 0
@@ -105,4 +104,4 @@ def test_replicas_that_a_single_node_cannot_have_yet_are_told(capsys: pytest.Cap
     lines = capsys.readouterr().out.splitlines()
     assert lines[:2] == ["changed first", "changed second"]
     assert "nodes for 1 of the copies" in lines[2]
-    assert lines[-3] == "copies: 1 (3 as nodes join), all complete"
+    assert lines[-1] == "copies: 1 (3 as nodes join), all complete"

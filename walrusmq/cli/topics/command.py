@@ -294,7 +294,7 @@ def _show(details: dict[str, Any], record_count: int, replication: Replication) 
     if replication.is_worth_telling:
         tell(str(replication))
     for line in retention_lines(details["retention"] or {}):
-        tell(line)
+        tell(line, err=True)  # scripts take the lines below the headings for partitions
     for name, value in (details["configs"] or {}).items():
         tell(f"{name}={value}")
 
