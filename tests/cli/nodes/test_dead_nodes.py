@@ -36,7 +36,7 @@ def test_describe_shows_dashes_for_unknown_offsets(
 ) -> None:
     address, led = half_led
     assert main(["topics", "describe", "halves", "--bootstrap", address]) == 0
-    title, _, *rows, _policy, _retention = capsys.readouterr().out.splitlines()
+    title, _, *rows = capsys.readouterr().out.splitlines()
     assert title == "halves: 2 partitions, 1 record in those that have a leader"
     assert [row.split()[-2:] for row in rows] == [["0", "1"] if number == led else ["-", "-"] for number in range(2)]
 
