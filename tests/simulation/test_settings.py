@@ -17,7 +17,7 @@ MISTAKES = {
 FIRST_MISTAKE, *OTHER_MISTAKES = MISTAKES
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 300), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 300), marks=pytest.mark.repetition)])
 def test_no_record_goes_before_the_clusters_value_allows_it(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, seeds, SettingsWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
