@@ -168,7 +168,7 @@ class Inventory:
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.corruption:
             self._record_corruption(folder, segment, findings, why)
-            self._add(name, [0], URGENT)  # a backup's log may be here, and no listing has found it yet
+            self._add(name, (), URGENT)
         return True
 
     def _record_corruption(
@@ -400,10 +400,7 @@ class Inventory:
             return False
 
         if size < segment.size_bytes or findings.corruption:
-            # A log that is shorter than this one may be what a crash has left of a salvage or a compaction.
-            spare = min((generation for generation, other in others.items() if other >= max(size, 1)), default=None)
-            await self.replica_repair.repair(held, has_bytes=size > 0, spare_generation=spare)
-            findings.corruption.clear()
+            await self._repair(held, folder, findings)
             return False
 
         if size > segment.size_bytes > 0:
@@ -411,6 +408,26 @@ class Inventory:
             logger.info("%s is cut from %d to the %d bytes at which it was sealed", path, size, segment.size_bytes)
             await self._transfers.run(name, partial(cut, self._store.files, path, segment.size_bytes))
         return True
+
+    async def _repair(self, held: LocalSegment, folder: PartitionFolder, findings: _Findings) -> None:
+        """Start the repair of a damaged log, with the best log of another generation. Raises KafkaError, OSError.
+
+        A repair may give records up. So the logs are measured after the damage is known, and generation 0 always is: an
+        operator may just have put a backup's log here.
+        """
+        name = name_of(held)
+        own = held.segment.generation
+        since_s = findings.unneeded_since_s
+        sizes = await self._transfers.run(name, partial(self._sizes, folder, name.segment_id, {0, own, *since_s}))
+        size = sizes.pop(own, 0)
+        since_s.update(dict.fromkeys(sizes.keys() - since_s.keys()))
+        if find_sealed(self._image, name) != held:
+            return  # the change has queued another check
+
+        # A log that is shorter than this one may be what a crash has left of a salvage or a compaction.
+        spare = min((generation for generation, other in sizes.items() if other >= max(size, 1)), default=None)
+        await self.replica_repair.repair(held, has_bytes=size > 0, spare_generation=spare)
+        findings.corruption.clear()
 
     async def _remove_unneeded(
         self,

@@ -28,6 +28,7 @@ from support.wire.group_members import commit, committed, loaded, make_coordinat
 
 from walrusmq.broker.metadata.commands import MarkLeaving, MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.sealed import compacted_files
 
@@ -36,6 +37,11 @@ SCRUBBING = {**SETTINGS, "scrub_bytes_per_second": 1 << 35}
 
 def in_batch(node, number, at=100):
     return sealed(node)[0].size_bytes // len(VALUES) * number + at
+
+
+async def salvage_ended(node):
+    """Until then, a check may take a log that is put back for an obsolete one."""
+    await until(lambda: node.store.names_set_aside() and not node.partitions.repair().inventory._findings)
 
 
 DAMAGES = {
@@ -221,11 +227,42 @@ async def test_consumers_skip_nothing_that_another_generation_has_while_the_disk
         path, backup = log_of(node), content(log_of(node))
         DAMAGES["a record"](node)
         await consume(node, 10)
-        await until(node.store.names_set_aside)
+        await salvage_ended(node)
         monkeypatch.setattr(compacted_files, "write_exactly", write_at_the_third_attempt)
         next(iter(node.store)).chain.log(0).file.close()
         path.write_bytes(backup)
         log_of(node).unlink()
+        assert await consume(node, 1) == VALUES
+
+
+@pytest.mark.parametrize("is_measured", [False, True])
+async def test_a_backup_that_is_put_back_during_a_check_is_found(tmp_path, is_measured):
+    class Disk(OsFiles):
+        watched = None
+
+        def size_of(self, path, /):
+            if path == self.watched:
+                self.watched = None
+                original.write_bytes(backup)
+                os.unlink(path)
+            return super().size_of(path)
+
+    disk = Disk()
+    async with running_node(tmp_path, files=disk, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        await put([node], "t", b"open")
+        original, backup = log_of(node), content(log_of(node))
+        DAMAGES["a record"](node)
+        await consume(node, 10)
+        await salvage_ended(node)
+
+        inventory = node.partitions.repair().inventory
+        salvaged = sealed(node)[0]
+        disk.watched = str(log_of(node))
+        inventory._add(SegmentName(node.image.topic("t").id, 0, salvaged.id), [0] if is_measured else [])
+        await until(lambda: sealed(node)[0].size_bytes == len(backup) or inventory.replica_repair.count_given_up())
+        assert not inventory.replica_repair.count_given_up()
         assert await consume(node, 1) == VALUES
 
 
