@@ -49,6 +49,11 @@ from_conda() {
   return 1
 }
 
+# from_npm FOLDER PACKAGE
+from_npm() {
+  timeout 300 npm install --silent --ignore-scripts --no-audit --no-fund --prefix "$1" "$2" || echo "Continuing without $2 from npm"
+}
+
 from_debian() {
   [ $# -gt 0 ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null || return 0
   export DEBIAN_FRONTEND=noninteractive

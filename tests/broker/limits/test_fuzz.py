@@ -13,7 +13,6 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from support.nodes.embedded import batch_of, fetch, produce
 from support.processes.broker_process import BrokerProcess
-from support.seeds import soak_only
 from support.wire.random_requests import ROUTES, RandomRequests
 from support.wire.raw_client import RawClient
 from support.wire.reading import found_in, only_partition
@@ -162,7 +161,7 @@ def make_topic(client: RawClient, name: str) -> bytes:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("rounds", [75, *soak_only(200)])
+@pytest.mark.parametrize("rounds", [75, pytest.param(200, marks=pytest.mark.repetition)])
 def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess, rounds: int) -> None:
     with RawClient(broker.bootstrap) as client:
         make_topic(client, "healthy")

@@ -8,7 +8,6 @@ import pytest
 import uvloop
 from support.clients.own import read_records
 from support.processes.broker_process import BrokerProcess
-from support.seeds import soak_only
 
 from walrusmq.client import Admin, BrokerError, BufferFull, ClientError, Closed, Consumer, Producer, Record
 from walrusmq.client.producer import routes, sender
@@ -37,7 +36,7 @@ async def test_records_of_a_partition_keep_the_order_of_the_calls(bootstrap: str
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [200_000, *soak_only(1_000_000)])
+@pytest.mark.parametrize("count", [200_000, pytest.param(1_000_000, marks=pytest.mark.repetition)])
 async def test_many_records_stay_in_order_with_a_small_buffer(bootstrap: str, topic: str, count: int) -> None:
     largest = seen = 0
     async with Producer(bootstrap, max_buffer_bytes=500_000, linger_ms=10_000) as producer:
