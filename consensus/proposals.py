@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 MAX_WAITING_PROPOSALS = 10_000
 """The limit on queued proposals. This is enough for 1,000 connections that create ten topics each."""
@@ -59,7 +60,7 @@ class Proposals:
         self._waiting: deque[Proposal] = deque()
         self._waiting_bytes = 0
         self._undecided: dict[int, _Undecided] = {}
-        self._outcomes: OrderedDict[int, _Outcome] = OrderedDict()
+        self._outcomes: BoundedDict[int, _Outcome] = BoundedDict(MAX_REMEMBERED_OUTCOMES)
         self._decided_index = 0
         self._decided_term = 0
         self._remembering = 0
@@ -141,8 +142,6 @@ class Proposals:
 
         if self._remembering:
             self._outcomes[index] = _Outcome(term, result, refusal)
-            if len(self._outcomes) > MAX_REMEMBERED_OUTCOMES:
-                self._outcomes.popitem(last=False)
 
     def fail_from(self, index: int, error: Callable[[], KafkaError]) -> None:
         """Give up on the entries at or after this index: their outcome won't be known."""

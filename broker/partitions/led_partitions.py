@@ -311,14 +311,17 @@ class LedPartitions:
     def follow(self, change: MetadataChange) -> None:
         """Update this node's files for an applied command."""
         command = change.command
+
         match command:
             case RolloverSegment():
                 self._rolled_over(command, change.result_as(RolledOver))
+
             case CreateTopic():
                 self._log_topic("created", change.result_as(TopicImage))
             case DeleteTopic():
                 self._log_topic("deleted", change.result_as(TopicImage))
                 self._delete_topic(change.result_as(TopicImage))
+
             case MoveLogStart() if (partition := self._named_by(command)) is not None:
                 move_log_start(partition, command.log_start_offset)
             case CompactSegment() if (partition := self._named_by(command)) is not None:
@@ -330,11 +333,13 @@ class LedPartitions:
                 changed = change.result_as(HoldersChanged)
                 self._replace_sealed(partition, changed.old, changed.new)
                 self._update_previous_segment(partition, command.segment_id)
+
             case RegisterNode() | EndSession() | UnregisterNode() if command.node_id == self._me.node_id:
                 self.moves.stop_serving_moved()
                 for partition in self:
                     if partition.followers is not None:
                         self._step_down(partition)
+
             case SetConfigs():
                 self._configure(command)
             case _ if change.affects_everything:

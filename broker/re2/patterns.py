@@ -240,6 +240,7 @@ class _Compiler:
 
     def _item(self) -> Steps[None]:
         is_multiline = "m" in self._flags
+
         match character := self._next():
             case "(":
                 self._open_group()
@@ -249,10 +250,12 @@ class _Compiler:
                 self._close_group()
             case "|":
                 self._end_branch()
+
             case "^":
                 self._add(_Anchor.LINE_START if is_multiline else _Anchor.TEXT_START)
             case "$":
                 self._add(_Anchor.LINE_END if is_multiline else _Anchor.TEXT_END)
+
             case ".":
                 self._add(_ANY if "s" in self._flags else _ANY_BUT_NEWLINE)
             case "[":

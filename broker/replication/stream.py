@@ -21,6 +21,7 @@ from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
 from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.text.plurals import some_of
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.leader.append_queue import AppendQueue
@@ -386,9 +387,7 @@ class Stream:
         lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
         is_news = bool(lost) and not self._image.is_stopping(follower.node_id)
         if is_news and (others := self._warnings.admit(self._loop.time())) is not None:
-            named = str(lost[0])
-            if len(lost) > 1:
-                named += f" and {len(lost) - 1} more"
+            named = some_of([str(lost[0])], len(lost))
             logger.warning("node %d no longer follows %s: %s%s", follower.node_id, named, why, others)
 
         for partition in lost:

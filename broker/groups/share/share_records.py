@@ -103,18 +103,22 @@ class StoredShareGroup(StoredGroup):
     def replay(self, record: StateRecord) -> None:
         """Apply a record of a share group."""
         key, value = record
+
         if isinstance(key, ShareStateKey):
             if value is None:
                 self.states.pop((key.topic_id, key.partition), None)
             else:
                 self.states[key.topic_id, key.partition] = state_of(value)
+
         elif isinstance(key, ShareGroupMetadataKey):
             self.metadata = value and consumers.ConsumerGroupMetadataValue(
                 epoch=value.epoch, metadata_hash=value.metadata_hash
             )
+
         elif value is None:
             values = self.identities if isinstance(key, ShareGroupMemberMetadataKey) else self.positions
             values.pop(key.member_id, None)
+
         elif isinstance(value, ShareGroupMemberMetadataValue):
             self.identities[key.member_id] = consumers.ConsumerGroupMemberMetadataValue(
                 instance_id=None,
@@ -124,6 +128,7 @@ class StoredShareGroup(StoredGroup):
                 subscribed_topic_names=value.subscribed_topic_names,
                 server_assignor=None,
             )
+
         else:
             self.positions[key.member_id] = consumers.ConsumerGroupCurrentMemberAssignmentValue(
                 member_epoch=value.member_epoch,
