@@ -14,15 +14,18 @@ from functools import partial
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.indexes import OffsetIndex
-from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
+from walrusmq.segments.log.scanner import KnownBlocks, LogPlace, scan_log, skim_log
 
 BUDGET_BYTES = 8 << 20
 """How much is verified for one response. That holds the event loop for 3 to 11 ms."""
 BATCH_COST_BYTES = 4096
 SKIMMED_BATCH_COST_BYTES = 2560
 """How much of the budget each batch uses in addition to its size, in `scan_log` and in the faster `skim_log`."""
+MAX_KNOWN_BLOCKS = 4096
+"""How many skimmed blocks are remembered for further readers. They stand for 256 MiB, and take about 2 MB."""
 FRESH_S = 10.0
 """How long bytes are trusted after they were written. They come from the page cache then, and not from the disk."""
 KEEP_VERDICT_S = 10.0
@@ -66,6 +69,7 @@ class ReadVerifier:
         self.files = files
         self._searches = searches
         self._left_bytes = BUDGET_BYTES
+        self._known_blocks: KnownBlocks = BoundedDict(MAX_KNOWN_BLOCKS)
         self._verdicts: dict[tuple[object, int], asyncio.Future[tuple[int, int]]] = {}
         """The running and recent verifications of large batches, by open file and position."""
         self._unused: dict[tuple[object, int], asyncio.TimerHandle] = {}
@@ -95,7 +99,10 @@ class ReadVerifier:
         scan = partial(self._scan, region, *index.lookup_position(region.position), place, self._left_bytes)
         size = 0
         try:
-            size, cost = scan() if region.size <= BUDGET_BYTES else self._scan_on_thread(region, scan, when_ready)
+            if region.size <= BUDGET_BYTES:
+                size, cost = scan(self._known_blocks)
+            else:
+                size, cost = self._scan_on_thread(region, partial(scan, {}), when_ready)
         finally:
             if not size:
                 region.handle.unpin()
@@ -106,17 +113,19 @@ class ReadVerifier:
         self._left_bytes -= cost
         return region
 
-    def _scan(self, region: FileRegion, offset: int, begin: int, place: LogPlace, budget: int) -> tuple[int, int]:
+    def _scan(
+        self, region: FileRegion, offset: int, begin: int, place: LogPlace, budget: int, known: KnownBlocks
+    ) -> tuple[int, int]:
         """Verify a region, starting at the index entry before it.
 
-        Returns the region's verified size, and the budget used. Safe on any thread.
+        Returns the region's verified size, and the budget used. Safe on any thread that has its own ``known``.
         """
         start = region.position
         end = region.position + region.size
         cost = 0
         read = partial(self.files.pread, region.handle.fd)
 
-        for position, next_offset, batches in skim_log(read, begin, end, offset, place):
+        for position, next_offset, batches in skim_log(read, begin, end, offset, place, known):
             cost += position - begin + batches * SKIMMED_BATCH_COST_BYTES
             begin = position
             offset = next_offset
