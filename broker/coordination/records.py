@@ -53,16 +53,22 @@ class RecordTable:
         self._by_key = {kind.key: kind for kind in types}
 
     def encode(self, record: StateRecord, timestamp_ms: int, offset: int) -> Record:
-        """The record to append. Raises UnencodableMessage."""
-        if isinstance(record.key, bytes):
-            return Record(offset, timestamp_ms, *record)
-        kind = self._by_key[type(record.key)]
-        key = _PREFIX.pack(kind.number) + codec(kind.key, 0).encode(record.key)
-        value = None
-        if record.value is not None:
-            version = kind.version(record.value)
-            value = _PREFIX.pack(version) + codec(kind.value, version).encode(record.value)
-        return Record(offset, timestamp_ms, key, value)
+        """The record as a log has it. Raises UnencodableMessage."""
+        return Record(offset, timestamp_ms, *self.encode_pair(record))
+
+    def encode_pair(self, record: StateRecord) -> tuple[bytes, bytes | None]:
+        """The key and the value to append. Raises UnencodableMessage."""
+        key, value = record
+        if isinstance(key, bytes):
+            return record
+
+        kind = self._by_key[type(key)]
+        encoded_key = _PREFIX.pack(kind.number) + codec(kind.key, 0).encode(key)
+        if value is None:
+            return encoded_key, None
+
+        version = kind.version(value)
+        return encoded_key, _PREFIX.pack(version) + codec(kind.value, version).encode(value)
 
     def prepare(self, record: StateRecord) -> Steps[StateRecord]:
         """Encode a record that may be large, in steps. `encode` then has nothing left to do."""

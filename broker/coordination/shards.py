@@ -252,6 +252,14 @@ class Shards(Generic[S]):
 
     def _carry_out(self, effect: Effect, shard: S, ownership: _Ownership[S]) -> None:
         match effect:
+            case Write():
+                self._write(effect, shard, ownership)
+            case Reply():
+                to = effect.to
+                assert isinstance(to, Deferred), "a shard replies to what `waiting` returned"
+                if to in ownership.waiting:
+                    answer_if_dropped = ownership.waiting.pop(to)
+                    to.resolve(answer_if_dropped if self.log.may_be_deposed(shard.index) else effect.response)
             case Alarm(key, None):
                 self._alarms.forget(key)
                 self._paused_before_s.pop(key, None)
@@ -259,13 +267,6 @@ class Shards(Generic[S]):
                 self._alarms.arm(key, at_ms)
                 if key not in self._paused_before_s:
                     self._paused_before_s[key] = self._awake.paused_s()
-            case Reply(to, response):
-                assert isinstance(to, Deferred), "a shard replies to what `waiting` returned"
-                if to in ownership.waiting:
-                    answer_if_dropped = ownership.waiting.pop(to)
-                    to.resolve(answer_if_dropped if self.log.may_be_deposed(shard.index) else response)
-            case Write():
-                self._write(effect, shard, ownership)
             case Send():
                 self._send(effect, shard, ownership)
             case Work():
@@ -444,13 +445,10 @@ class Shards(Generic[S]):
                 yield record.offset, record.key, record.value, NO_PRODUCER_ID
 
     def _snapshot_if_due(self, ownership: _Ownership[S]) -> None:
-        if (
-            ownership.is_writing_snapshot
-            or ownership.is_over
-            or not self._image.supports(Feature.COORDINATOR_SNAPSHOTS)
-        ):
+        if ownership.is_writing_snapshot or ownership.is_over or ownership.shard is None or not self.log.has_snapshots:
             return
-        if ownership.shard is not None and self.log.has_snapshots and ownership.snapshots.is_due:
+
+        if ownership.snapshots.is_due and self._image.supports(Feature.COORDINATOR_SNAPSHOTS):
             ownership.is_writing_snapshot = True
             name = f"{self.log.name}/{ownership.shard.index}"
             self._tasks.run(self._write_snapshot(name, ownership), f"writing a snapshot of {name}")

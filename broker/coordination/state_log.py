@@ -33,7 +33,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from walrusmq.protocol.records.batch import Producer, RecordBatch, decode_batches, encode_batch
+from walrusmq.protocol.records.batch import Producer, RecordBatch, decode_batches, encode_pairs
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.segments.leader.partition import Partition
@@ -122,8 +122,10 @@ class StateLog:
 
     def get_led_partition(self, index: int) -> Partition | None:
         """The partition if this node leads it."""
-        topic = self.topic
-        return None if topic is None else self._led.get(topic.id, index)
+        try:
+            return self._led.by_id[self._image.topics_by_name[self.name].id][index]
+        except KeyError:  # it may not be open yet
+            return self._led.get(self.name, index)
 
     def open(self, index: int) -> Partition:
         """Like `get_led_partition`, but raises NotCoordinator."""
@@ -199,7 +201,7 @@ class StateLog:
             settled(NotCoordinator(f"another node leads {self.name}/{index}"))
             return
         is_marker = isinstance(write.records, Marker)
-        batch = memoryview(bytearray(self._encode(write)))
+        batch = memoryview(self._encode(write))
         size_bytes = len(batch)
         self._unsettled[index] += 1
 
@@ -235,16 +237,18 @@ class StateLog:
             if isinstance(now, Appended):
                 appended(now)
 
-    def _encode(self, write: Write) -> bytes:
+    def _encode(self, write: Write) -> bytearray:
         now_ms = self._parts.clock.now_ms()
         if isinstance(write.records, Marker):
-            return encode_marker(write.records, now_ms)
-        records = [self.records.encode(record, now_ms, offset) for offset, record in enumerate(write.records)]
+            return bytearray(encode_marker(write.records, now_ms))
+
+        pairs = [self.records.encode_pair(record) for record in write.records]
         if write.origin is None:
-            return encode_batch(records)
+            return encode_pairs(pairs, now_ms)
+
         ticket = write.origin.ticket
         assert ticket is not None, "a coordinator's batch is never parked"
-        return encode_batch(records, producer=Producer(ticket.producer_id, ticket.epoch, 0), flags=TRANSACTIONAL)
+        return encode_pairs(pairs, now_ms, Producer(ticket.producer_id, ticket.epoch, 0), TRANSACTIONAL)
 
     async def read(self, index: int, offset: int, end_offset: int | None) -> AsyncIterator[RecordBatch]:
         """Read the batches in this range of offsets, including those of open transactions. Raises KafkaError.

@@ -103,12 +103,16 @@ class Offsets:
         topic, partition = key
         partitions = self._by_group.setdefault(group_id, {}).setdefault(topic, {})
         present = partitions.get(partition)
-        if present is not None:
-            self._memory.give_back(present.owner, bytes_of_offset(present))
-            if present.offset == committed.offset:
-                committed = committed._replace(first_commit_ms=present.moved_ms)
+        if present is not None and present.offset == committed.offset:
+            committed = committed._replace(first_commit_ms=present.moved_ms)
         partitions[partition] = committed
-        self._memory.reserve(committed.owner, bytes_of_offset(committed))
+
+        size_bytes = bytes_of_offset(committed)
+        if present is None:
+            self._memory.reserve(committed.owner, size_bytes)
+        elif present.owner != committed.owner or bytes_of_offset(present) != size_bytes:
+            self._memory.give_back(present.owner, bytes_of_offset(present))
+            self._memory.reserve(committed.owner, size_bytes)
 
     def remove(self, group_id: str, key: TopicPartition) -> None:
         """Apply a stored removal. A missing offset is ignored."""

@@ -6,7 +6,7 @@ change to offsets is written first, and applied in memory once it is acknowledge
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -96,12 +96,12 @@ class GroupShard:
         """Whether there may be offsets of topics that have been deleted."""
         self._stored: dict[str, GroupMetadataValue | StoredGroup | None] = {}
         """The last state of each group in the log. Used only while loading."""
-        self._commits_in_flight: Counter[str] = Counter()
+        self._commits_in_flight: dict[str, int] = {}
         """Each group's unacknowledged commits.
 
         While a group has any, neither the group nor its offsets expire, because the tombstone could erase a commit.
         """
-        self._reserved: Counter[str] = Counter()
+        self._reserved: dict[str, int] = {}
         """The memory reserved for the unacknowledged commits, by client address."""
         self._ending: set[int] = set()
         """The producers whose marker is being applied."""
@@ -130,13 +130,20 @@ class GroupShard:
             self.silent.replay(value)
         elif isinstance(key, ResetFenceKey):
             self.fences.replay(key.group_id, value, self.made_ms)
-        else:  # the latest record with a value decides the group's type
-            kind = StoredGroup if isinstance(key, CONSUMER_KEYS) else StoredShareGroup
-            stored = self._stored.get(key.group_id)
-            if value is not None and type(stored) is not kind:
-                stored = self._stored[key.group_id] = kind()
-            if isinstance(stored, StoredGroup) and type(stored) is kind:
-                stored.replay(record)
+        else:
+            self._replay_assigned_group(record)
+
+    def _replay_assigned_group(self, record: StateRecord) -> None:
+        """Apply a record of a consumer group or share group. The latest one with a value decides the group's type."""
+        key, value = record
+        kind = StoredGroup if isinstance(key, CONSUMER_KEYS) else StoredShareGroup
+
+        stored = self._stored.get(key.group_id)
+        if value is not None and type(stored) is not kind:
+            stored = self._stored[key.group_id] = kind()
+
+        if isinstance(stored, StoredGroup) and type(stored) is kind:
+            stored.replay(record)
 
     def loaded(self, now_ms: int) -> Steps[None]:
         """Restore the groups. Sessions start afresh, except those whose deadlines ``silent_members.py`` has stored."""
@@ -230,7 +237,7 @@ class GroupShard:
         present = self.groups.get(group_id)
         if isinstance(present, ShareGroup):
             return present
-        if present is not None or self._commits_in_flight[group_id]:
+        if present is not None or group_id in self._commits_in_flight:
             raise GroupIdNotFound(f"Group {group_id} is not a share group.")
         check_group_id(group_id)
         self.limits.memory.check(owner, bytes_of_group(group_id) + CONSUMER_GROUP_BYTES)
@@ -335,16 +342,19 @@ class GroupShard:
         except KafkaError as error:
             self.effects.append(Reply(to, error))
             return
+
         owner = _owner_of(committed)
         producer_id = NO_PRODUCER_ID if origin is None or origin.ticket is None else origin.ticket.producer_id
-        self.limits.memory.reserve(owner, growth_bytes)
-        self._reserved[owner] += growth_bytes
-        self._commits_in_flight[group_id] += 1
+        _adjust(self._commits_in_flight, group_id, 1)
+        if growth_bytes:
+            self.limits.memory.reserve(owner, growth_bytes)
+            _adjust(self._reserved, owner, growth_bytes)
 
         def written(outcome: int | KafkaError, now_ms: int) -> None:
-            self.limits.memory.give_back(owner, growth_bytes)
-            _subtract(self._reserved, owner, growth_bytes)
-            _subtract(self._commits_in_flight, group_id, 1)
+            _adjust(self._commits_in_flight, group_id, -1)
+            if growth_bytes:
+                self.limits.memory.give_back(owner, growth_bytes)
+                _adjust(self._reserved, owner, -growth_bytes)
 
             if isinstance(outcome, KafkaError):
                 refusal = InvalidCommitOffsetSize(str(outcome)) if outcome.code in TOO_LARGE else outcome
@@ -428,7 +438,7 @@ class GroupShard:
     def is_as_it_was(self, removal: Removal) -> bool:
         """Whether a removal that was chosen a moment ago is still right."""
         group_id, key, present = removal
-        if self._commits_in_flight[group_id]:
+        if group_id in self._commits_in_flight:
             return False
         if key is None:
             group = self.groups.get(group_id)
@@ -541,7 +551,8 @@ def _owner_of(committed: Mapping[TopicPartition, CommittedOffset]) -> str:
     return next(iter(committed.values())).owner
 
 
-def _subtract(counts: Counter[str], key: str, amount: int) -> None:
-    counts[key] -= amount
-    if not counts[key]:
-        del counts[key]
+def _adjust(counts: dict[str, int], key: str, change: int) -> None:
+    """Change a count, and remove it at zero."""
+    count = counts.pop(key, 0) + change
+    if count:
+        counts[key] = count

@@ -64,6 +64,7 @@ class Dispatcher:
     """Serves the requests of a listener's connections. Each handler is imported when its API is first used."""
 
     __slots__ = (
+        "_all_committed",
         "_commits",
         "_import_lock",
         "_metrics",
@@ -103,8 +104,10 @@ class Dispatcher:
         self._slicer = slicer
         self._routes: dict[int, Route] = {}
         self._tasks: set[asyncio.Task[FramedOutcome | None]] = set()
-        self._commits: set[asyncio.Future[Any]] = set()
-        """A future for each offset commit that waits without a task. A shutdown lets them finish too."""
+        self._commits = 0
+        """How many offset commits wait without a task. A shutdown lets them finish too."""
+        self._all_committed: asyncio.Future[None] | None = None
+        """Created by `finish`, and resolved when the last of those commits is answered."""
 
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
         """Serve the request in `view[start:end]`: answer it, queue it for a later answer, or close the connection."""
@@ -216,12 +219,13 @@ class Dispatcher:
 
     def _track_commit(self, respond: Callable[[Any], None]) -> Callable[[Any], None]:
         """Make `finish` wait until the returned function has responded."""
-        answered = asyncio.get_running_loop().create_future()
-        self._commits.add(answered)
+        self._commits += 1
 
         def respond_and_forget(response: Any) -> None:
-            self._commits.remove(answered)
-            answered.set_result(None)
+            self._commits -= 1
+            if not self._commits and self._all_committed is not None:
+                self._all_committed.set_result(None)
+                self._all_committed = None
             respond(response)
 
         return respond_and_forget
@@ -427,8 +431,13 @@ class Dispatcher:
 
     async def finish(self, grace_s: float) -> None:
         """Wait up to ``grace_s`` for running handlers, then cancel them."""
-        if running := self._commits.union(self._tasks):
+        running: list[asyncio.Future[Any]] = list(self._tasks)
+        if self._commits:
+            self._all_committed = self._all_committed or asyncio.get_running_loop().create_future()
+            running.append(self._all_committed)
+        if running:
             await asyncio.wait(running, timeout=grace_s)
+
         for task in list(self._tasks):
             task.cancel()
         if self._tasks:

@@ -13,7 +13,14 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import InvalidRecord
 from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
-from walrusmq.protocol.records.header import DELETE_HORIZON, HEADER_BYTES, BatchHeader, parse_header
+from walrusmq.protocol.records.header import (
+    DELETE_HORIZON,
+    HEADER_BYTES,
+    BatchHeader,
+    pack_header,
+    parse_header,
+    seal_checksum,
+)
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_AT, SIZE_AT, refusal
 from walrusmq.protocol.records.record_bytes import RecordParts, pack, unpack, walk
 from walrusmq.protocol.records.varints import MAX_INT64, read_varint, varint, wrap_int64
@@ -22,6 +29,8 @@ NO_TIMESTAMP = -1
 MAX_INT32 = 2**31 - 1
 
 _INT32 = Struct(">i")
+_NO_ATTRIBUTES_OR_DELAY = b"\0\0"
+_NO_HEADERS = b"\0"
 
 Headers = tuple[tuple[str, bytes | None], ...]
 
@@ -164,6 +173,25 @@ def encode_batch(
 
     body = b"".join(_encode_records(records, base_offset, base_timestamp))
     return bytes(pack(header, body, codec))
+
+
+def encode_pairs(
+    pairs: Sequence[tuple[bytes, bytes | None]], timestamp: int, producer: Producer = NO_PRODUCER, flags: int = 0
+) -> bytearray:
+    """A quicker `encode_batch` for keys and values that share a timestamp, as those of a coordinator's write do."""
+    batch = bytearray(HEADER_BYTES)
+    for offset, (key, value) in enumerate(pairs):
+        fields = _NO_ATTRIBUTES_OR_DELAY, varint(offset), *_prefix_length(key), *_prefix_length(value), _NO_HEADERS
+        record = b"".join(fields)
+        batch += varint(len(record))
+        batch += record
+
+    length = len(batch) - LOG_OVERHEAD_BYTES
+    count = len(pairs)
+    header = pack_header(0, length, -1, CURRENT_MAGIC, 0, flags, count - 1, timestamp, timestamp, *producer, count)
+    batch[:HEADER_BYTES] = header
+    seal_checksum(memoryview(batch))
+    return batch
 
 
 def _check_offsets(records: Sequence[Record], base_offset: int, last_offset: int) -> None:

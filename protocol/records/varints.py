@@ -36,6 +36,9 @@ def varint(value: int) -> bytes:
     unsigned = value << 1 if value >= 0 else ~(value << 1)
     if unsigned < 0x80:
         return _ONE_BYTE[unsigned]
+    if unsigned < 0x4000:
+        return bytes((unsigned & 0x7F | 0x80, unsigned >> 7))
+
     encoded = bytearray()
     while unsigned >= 0x80:
         encoded.append(unsigned & 0x7F | 0x80)

@@ -21,6 +21,7 @@ from walrusmq.protocol.records.batch import (
     decode_batch,
     decode_batches,
     encode_batch,
+    encode_pairs,
 )
 from walrusmq.protocol.records.compression import Codec, compress
 from walrusmq.protocol.records.header import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL
@@ -247,3 +248,12 @@ def test_a_decoding_error_carries_a_kafka_error_code(forge: Forge) -> None:
     with pytest.raises(KafkaError) as error:
         decode_batch(forge(b"\x00" * 7))
     assert error.value.code == InvalidRecord.code
+
+
+@given(st.lists(st.tuples(st.binary(), blobs), min_size=1, max_size=3), st.sampled_from([1, 70]), int64, st.booleans())
+def test_pairs_are_encoded_as_their_records_would_be(pairs, times, timestamp, is_transactional):
+    pairs = [(key * times, value) for key, value in pairs] * times
+    producer, flags = (Producer(7, 2, 0), TRANSACTIONAL) if is_transactional else (NO_PRODUCER, 0)
+    records = [Record(offset, timestamp, *pair) for offset, pair in enumerate(pairs)]
+
+    assert encode_pairs(pairs, timestamp, producer, flags) == encode_batch(records, producer=producer, flags=flags)

@@ -124,8 +124,12 @@ class DiskHealth:
         """
         call = self.slow_call
         under_way_s = 0.0 if call is None else (call.checks - 1) * CHECK_S
-        sync_s = min(max(under_way_s, self._longest_sync_s), self.timeout_s())
-        return max(usual_s, steps * SYNCS_IN_A_ROW * sync_s)
+        sync_s = max(under_way_s, self._longest_sync_s)
+        syncs = steps * SYNCS_IN_A_ROW
+        if syncs * sync_s <= usual_s:
+            return usual_s
+
+        return max(usual_s, syncs * min(sync_s, self.timeout_s()))
 
     @property
     def _longest_sync_s(self) -> float:
