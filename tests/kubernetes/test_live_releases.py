@@ -173,6 +173,30 @@ def test_without_the_previous_one_the_cluster_secret_changes_only_for_all_pods_a
 
 
 @pytest.mark.soak
+def test_two_rolling_upgrades_change_the_cluster_secret_and_turn_on_tls_between_nodes(release: Release) -> None:
+    def findings() -> str:
+        return release.kubectl("exec", "walrusmq-0", "--", "sh", "-c", "walrusmq doctor --json || true")
+
+    install(release)
+    release.kubectl("create", "secret", "generic", "new", f"--from-literal=cluster-secret={'x' * 32}")
+    tls, new = {"betweenNodes": True}, {"existingSecret": "new"}
+    with traffic_to(release.bootstrap) as traffic:
+        release.apply(tls=tls | {"allowPlaintextNodes": True}, clusterSecret=new | {"previousSecret": "walrusmq"})
+        assert_has_nodes(release, 3)
+        traffic.wait_for_progress()
+        during = findings()
+
+        release.apply(tls=tls, clusterSecret=new)
+        assert_has_nodes(release, 3)
+
+    assert "still accepts the previous cluster secret" in during
+    assert "still accepts nodes without TLS" in during
+    assert "still accepts" not in str(json.loads(findings()))
+    variables = ["WALRUS_CLUSTER_SECRET", "WALRUS_SECURITY_INTER_BROKER_PROTOCOL"]
+    assert release.kubectl("exec", "walrusmq-0", "--", "printenv", *variables).split() == ["x" * 32, "SSL"]
+
+
+@pytest.mark.soak
 def test_the_other_switches_work_beside_a_second_release(release: Release) -> None:
     on, other = {"enabled": True}, Release(release.namespace, "walrusmq-0")
     install(other, replicaCount=1)
