@@ -24,6 +24,8 @@ from walrusmq.broker.metadata.commands import (
     Command,
     CompactSegment,
     EndSession,
+    ForgetTails,
+    MoveSegment,
     RemoveNode,
     RolloverSegment,
     UnregisterNode,
@@ -31,6 +33,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.stored_image import stored_image
+from walrusmq.broker.metadata.tails import stored_of
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
 from walrusmq.consensus.group_storage import GroupStorage
@@ -38,6 +41,8 @@ from walrusmq.consensus.raft.configuration import Configuration, decode_configur
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.disk.files import Files, OsFiles
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER
 from walrusmq.segments.rollover_reason import RolloverReason
 
 UNUSABLE = (
@@ -77,6 +82,7 @@ class StoppedMember:
         if not files.exists(data_dir):
             raise NotRecoverable(f"there is no data folder {data_dir}")
 
+        self._files = files
         self._folder = DataFolder(data_dir, files)
         identity = self._folder.open(None, None, may_found=False)
         self._storage = GroupStorage(os.path.join(self._folder.path, "metadata"), files)
@@ -170,7 +176,9 @@ class StoppedMember:
     def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
         has_replicas = self._image.supports(Feature.REPLICATION)
-        if not has_replicas:
+        if has_replicas:
+            yield from self._prefix_commands(lost)
+        else:
             yield from self._emptying_commands(lost)
 
         for node_id in lost:  # End all their sessions first, so that no lost node inherits a partition from another.
@@ -184,6 +192,52 @@ class StoppedMember:
                 yield RemoveNode(node_id=node_id, incarnation=incarnation, loses_records=True, heirs=[self.node_id])
             else:
                 yield UnregisterNode(node_id=node_id, incarnation=incarnation)
+
+    def _prefix_commands(self, lost: Collection[int]) -> Iterator[Command]:
+        """Save this node's prefixes of the segments that went on without it, as they do during its clean stop."""
+        topics_path = os.path.join(self._folder.path, TOPICS_FOLDER)
+        remaining = self._image.nodes.keys() - set(lost)
+        for topic, index, partition in list(self._image.partitions()):
+            folder = PartitionFolder(self._files, topics_path, topic.name, topic.id, index)
+            yield from self._hold_sealed_prefixes(folder, partition, remaining)
+            yield from self._prefer_open_prefix(folder, partition, remaining)
+
+    def _hold_sealed_prefixes(
+        self, folder: PartitionFolder, partition: PartitionImage, remaining: set[int]
+    ) -> Iterator[MoveSegment]:
+        """Become the holder of sealed segments that would have none. The next start salvages their short logs."""
+        for segment in list(partition.sealed):
+            is_orphaned = segment.holders and remaining.isdisjoint(segment.holders) and not segment.stored_key
+            if not is_orphaned or self.node_id not in segment.absent_members:
+                continue
+
+            # Without its marker, an aborted transaction would count as committed.
+            size_bytes = self._files.size_of(folder.log_of(segment))
+            if not size_bytes or (segment.abort_count and size_bytes < segment.size_bytes):
+                continue
+
+            yield MoveSegment(
+                topic_id=folder.topic_id,
+                partition=folder.index,
+                segment_id=segment.id,
+                generation=segment.generation,
+                source=segment.holders[0],
+                target=self.node_id,
+                target_incarnation=self._image.nodes[self.node_id].incarnation,
+            )
+
+    def _prefer_open_prefix(
+        self, folder: PartitionFolder, partition: PartitionImage, remaining: set[int]
+    ) -> Iterator[ForgetTails]:
+        """Give up the open segment's tails if this node has more. `RemoveNode` uses a prefix only without tails."""
+        opened = partition.open
+        tails = stored_of(partition.tails, opened.id)
+        if not (tails and self.node_id in opened.dropped_members and remaining.isdisjoint(opened.members)):
+            return
+
+        size_bytes = self._files.size_of(folder.file(opened.id, LOG)) or 0
+        if size_bytes > tails[-1].end_position:
+            yield ForgetTails(topic_id=folder.topic_id, partition=folder.index, lost_key=tails[0].stored_key)
 
     def _emptying_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Move all segments off the lost nodes. Without `Feature.REPLICATION`, removal needs that."""

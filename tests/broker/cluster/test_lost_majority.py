@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack, closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,8 @@ from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.lost_majority import NotRecoverable, StoppedMember
 from walrusmq.broker.metadata.commands import CreateTopic, Drop, DropFollowers, NewPartition, RemoveNode
 from walrusmq.broker.node import Node
+from walrusmq.broker.object_store import tails
+from walrusmq.broker.replication import seals
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -116,25 +119,92 @@ async def test_the_survivor_keeps_its_replicas(tmp_path: Path, members: tuple[in
         assert list((await nodes.read()).values()) == [b"sealed", b"open", b"new"]
 
 
-async def test_a_survivor_that_had_left_keeps_what_it_had_followed(tmp_path: Path) -> None:
+def seen_by_third(nodes):
+    return nodes[3].image.topics_by_name["t"].partitions[0]
+
+
+async def drop_third(nodes) -> None:
+    await nodes[3].drain()
+    await until(lambda: seen_by_third(nodes).open.members == (1, 2))
+
+
+async def seal_without_third(nodes) -> None:
+    await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL, 1)
+    await until(lambda: seen_by_third(nodes).sealed)
+    assert 3 not in seen_by_third(nodes).sealed[0].holders
+
+
+async def recover_third(nodes) -> None:
+    await nodes.kill(*nodes)
+    with closing(StoppedMember(str(nodes.folder / "3"), nodes.disks[3])) as member:
+        loss = member.without([1, 2])
+        member.recover(loss)
+    assert dict(loss.stranded) == {"t": 1}
+
+    await nodes.start(3)
+    await nodes.has_members(3)
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+@pytest.mark.parametrize("missed", [0, 1])
+async def test_a_survivor_that_had_left_keeps_what_it_had_followed(tmp_path: Path, is_sealed, missed) -> None:
     async with replicated_topic(tmp_path, drain_on_stop_ms="1h") as nodes:
         await nodes.create(1, 2, 3, retention_ms="-1")
         await nodes.put(b"followed")
-        await nodes[3].drain()
-        await until(lambda: nodes[3].image.topics_by_name["t"].partitions[0].open.members == (1, 2))
+        await drop_third(nodes)
+        if missed:
+            await nodes.put(b"missed")
+        if is_sealed:
+            await seal_without_third(nodes)
         await nodes.pop(3).stop()
-        missed_offset = await nodes.put(b"missed")
-        await nodes.kill(1, 2)
+        last_offset = await nodes.put(b"after the stop")
 
-        with closing(StoppedMember(str(tmp_path / "3"), nodes.disks[3])) as member:
-            loss = member.without([1, 2])
-            member.recover(loss)
-        await nodes.start(3)
-        await nodes.has_members(3)
-
-        assert await nodes.put(b"new") > missed_offset
+        await recover_third(nodes)
+        assert await nodes.put(b"new") > last_offset
         assert list((await nodes.read()).values()) == [b"followed", b"new"]
-        assert dict(loss.stranded) == {"t": 1}
+
+
+async def test_a_survivor_gives_up_a_prefix_that_may_lack_an_abort_marker(tmp_path: Path, monkeypatch) -> None:
+    build = seals.rollover_command
+    monkeypatch.setattr(
+        seals, "rollover_command", lambda sealed, **rest: build(sealed=replace(sealed, abort_count=1), **rest)
+    )
+    async with replicated_topic(tmp_path, drain_on_stop_ms="1h") as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await nodes.put(b"perhaps aborted")
+        await drop_third(nodes)
+        await nodes.put(b"missed")
+        await seal_without_third(nodes)
+
+        await recover_third(nodes)
+        assert not nodes.partition().sealed
+        await until(nodes[3].store.names_set_aside)
+
+
+@pytest.mark.parametrize("longer", ["prefix", "tails"])
+async def test_a_survivor_that_had_left_keeps_the_longer_of_its_prefix_and_the_tails(
+    tmp_path: Path, monkeypatch, longer
+) -> None:
+    async def upload(value: bytes) -> None:
+        offset = await nodes.put(value)
+        await until(lambda: any(tail.end_offset > offset for tail in seen_by_third(nodes).tails))
+
+    store = {"remote_storage_url": f"file://{tmp_path}/bucket", "remote_storage_upload_ms": 20, "monitor_check_ms": 20}
+    async with replicated_topic(tmp_path, drain_on_stop_ms="1h", **store) as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await upload(b"in both")
+        if longer == "prefix":
+            monkeypatch.setattr(tails, "_commands", lambda _: ())
+            await nodes.put(b"in one")
+        await drop_third(nodes)
+        if longer == "tails":
+            await upload(b"in one")
+
+        await recover_third(nodes)
+        await nodes.put(b"new")
+        assert list((await nodes.read()).values()) == [b"in both", b"in one", b"new"]
+        await until(lambda: all(segment.stored_key for segment in nodes.partition().sealed))
+        await nodes.kill(3)
 
 
 async def test_a_dropped_follower_saves_its_prefix_when_all_members_are_removed(tmp_path: Path) -> None:
