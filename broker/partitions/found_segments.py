@@ -107,9 +107,10 @@ class StartupRepair:
         for topic, index, partition in self._image.partitions():
             opened = partition.open
             if store.opener.has_files((topic.id, index)) and (opened.is_replicated or opened.leader != me):
-                # Keep the open segment's own log (generation 0) if this node is one of its replicas, or may have copied
+                # Keep the open segment's own log (generation 0) if this node is or was its member, or may have copied
                 # it during a failover.
-                keeps_open_log = me in opened.members or (opened.is_replicated and not store.is_restored)
+                has_written = me in opened.members or me in opened.dropped_members
+                keeps_open_log = has_written or (opened.is_replicated and not store.is_restored)
                 first_generation = 1 if keeps_open_log else 0
                 first = (opened.id, first_generation)
                 try:

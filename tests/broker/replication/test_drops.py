@@ -73,6 +73,22 @@ async def test_removing_a_dropped_node_makes_no_coordinator_load_again(tmp_path:
         assert shards.find("g") is shard
 
 
+async def test_a_restore_of_nodes_that_stopped_in_turn_sets_no_prefix_aside(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await nodes.put(b"before")
+        await nodes[3].drain()
+        await nodes.pop(3).stop()
+        await nodes.kill(1, 2)
+
+        for stamp in nodes.folder.glob("*/*/stamp"):
+            stamp.write_bytes(b"")
+        await nodes.start(1, 2, 3)
+        await nodes.has_members(1, 2, 3)
+        assert await nodes.read() == {0: b"before"}
+        assert not nodes[3].store.names_set_aside()
+
+
 async def test_no_drop_goes_below_min_insync_replicas(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3, min_insync_replicas="3")
