@@ -2,18 +2,23 @@
 
 import random
 from collections import Counter
+from contextlib import suppress
+from itertools import permutations
 from pathlib import Path
 
 import pytest
 from support.seeds import seeds
 
-from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.broker.settings import SETTINGS, SettingError, Settings
 from walrusmq.kafka_images.settings import image, redpanda_start, start_line
 from walrusmq.runtime.network.address import is_loopback
 
 MAP = "listener.security.protocol.map"
 OPEN = {"listeners": "PLAINTEXT://:9092"}
 LOGINS = {"listeners": "SASL_PLAINTEXT://:9092"}
+ACLS = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"}
+CERTIFICATES = {"listeners": "SSL://:9092", "ssl.client.auth": "required"}
+JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
 PREFIXES = ("KAFKA_", "KAFKA_CFG_")
 FILES = ("apache", "bitnami", "named", "start")
 
@@ -37,14 +42,11 @@ WISHES = [
     (LOGINS, has_logins),
     ({"listeners": "PLAINTEXT://:9092", MAP: "PLAINTEXT:SASL_SSL"}, has_logins),
     ({"listeners": "SSL://:9092"}, lambda settings: all("SSL" in port.protocol for port in settings.client_listeners)),
-    ({"listeners": "SSL://:9092", "ssl.client.auth": "required"}, has_certificates),
+    (CERTIFICATES, has_certificates),
     ({"listeners": "SSL://:9093", "listener.name.ssl.ssl.client.auth": "required"}, has_certificates),
     ({"listeners": "PLAINTEXT://[::1]:9092"}, is_local),
     ({"listeners": "PLAINTEXT://:1,SASL_PLAINTEXT://:9092"}, lambda settings: settings.has_logins),
-    (
-        {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"},
-        lambda settings: settings.protection.has_acls,
-    ),
+    (ACLS, lambda settings: settings.protection.has_acls),
 ]
 LEFT_OVERS = [
     OPEN,
@@ -53,6 +55,23 @@ LEFT_OVERS = [
     {"listener.name.ssl.ssl.client.auth": "none", "num.partitions": "2"},
     {"advertised.listeners": "PLAINTEXT://localhost:9092"},
     {MAP: "PLAINTEXT:PLAINTEXT,SSL:PLAINTEXT,SASL_PLAINTEXT:PLAINTEXT"},
+]
+#: A protected source, and what would let more clients past its protection.
+WIDENINGS = [
+    (ACLS, {"allow.everyone.if.no.acl.found": "True"}),
+    (ACLS, {"super.users": "User:ANONYMOUS"}),
+    (ACLS | {"super.users": "User:ann"}, {"super.users": "User:ann;User:eve"}),
+    (ACLS | CERTIFICATES, {"ssl.principal.mapping.rules": "RULE:.*/admin/"}),
+    (LOGINS, {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": "/keys"}),
+    (
+        LOGINS | {"sasl.enabled.mechanisms": "SCRAM-SHA-512"},
+        {"listener.name.sasl_plaintext.sasl.enabled.mechanisms": "PLAIN"},
+    ),
+    (LOGINS | {"sasl.oauthbearer.expected.issuer": "us"}, {"sasl.oauthbearer.expected.issuer": "them"}),
+    (LOGINS | {"connections.max.reauth.ms": "60000"}, {"connections.max.reauth.ms": "0"}),
+    (LOGINS | {JAAS: 'PlainLoginModule required user_ann="a";'}, {JAAS: 'PlainLoginModule required user_eve="e";'}),
+    (CERTIFICATES | {"ssl.truststore.filename": "ours"}, {"ssl.truststore.location": "/theirs"}),
+    (CERTIFICATES | {"ssl.enabled.protocols": "TLSv1.3"}, {"ssl.enabled.protocols": "TLSv1.2,TLSv1.3"}),
 ]
 REDPANDAS = [
     ({"redpanda": {"enable_sasl": "true"}}, has_logins),
@@ -128,6 +147,47 @@ def test_no_mix_of_products_that_asks_for_protection_starts_open(seed, start):
         assert None not in sources.values()
         assert all(check(settings) for check in checks), sources
     assert min(outcomes["started"], outcomes["refused"]) > 40, outcomes
+
+
+def admitted(settings):
+    names = [name for name in SETTINGS if name.startswith(("allow.", "super.", "ssl.", "sasl.", "connections."))]
+    return {name: settings.value(name) for name in names}, set(settings.listed_users)
+
+
+@pytest.mark.parametrize(("given", "wider"), WIDENINGS)
+def test_no_source_lets_more_clients_past_the_protection_of_another(given, wider, start):
+    alone = admitted(start({"apache": given}))
+    assert admitted(start(dict.fromkeys((*PREFIXES, *FILES), given))) == alone
+    assert admitted(start({"apache": given, "KAFKA_": wider})) != alone
+
+    for asking, other in permutations((*PREFIXES, *FILES), 2):
+        if {asking, other} == {"apache", "KAFKA_"}:  # these are one source
+            continue
+
+        for left_over in (wider, given | wider):
+            with suppress(SettingError):
+                assert admitted(start({asking: given, other: left_over})) == alone, (asking, other)
+
+
+def test_another_products_variables_add_no_user_to_a_list(start):
+    listing = LOGINS | {JAAS: 'PlainLoginModule required user_ann="a";'}
+    with pytest.raises(SettingError, match=r"^KAFKA_LISTENERS .* KAFKA_CLIENT_PASSWORDS"):
+        start({"KAFKA_": listing, "KAFKA_CLIENT_PASSWORDS": "bitnami"})
+
+
+@pytest.mark.parametrize(
+    "sources",
+    [
+        {"KAFKA_": ACLS, "KAFKA_CFG_SUPER_USERS": "User:eve", "WALRUS_SUPER_USERS": "User:ann"},
+        {"KAFKA_": ACLS | {"super.users": "User:bob; User:ann"}, "KAFKA_CFG_SUPER_USERS": "User:ann"},
+        {
+            "KAFKA_SUPER_USERS": "User:ann",
+            start_line.VARIABLE: "--with-variables /missing --override authorizer=standard",
+        },
+    ],
+)
+def test_super_users_may_come_from_elsewhere_if_that_is_certain_or_admits_fewer(sources, start):
+    assert start(sources).super_users == "User:ann"
 
 
 @pytest.mark.parametrize(("given", "check"), WISHES)

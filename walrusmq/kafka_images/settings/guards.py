@@ -1,7 +1,7 @@
 """Judges how a set-up is protected. A guess may cause a refusal, but it never discards what a source asks for.
 
-If any source asks for logins, TLS, ACLs or loopback, the merged set-up has that too, or the node doesn't start. Only
-our own settings may choose less.
+If any source asks for logins, TLS, ACLs or loopback, the merged set-up has that too, or the node doesn't start. Nor
+may another source let more clients past them. Only our own settings may choose less.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from enum import Flag, auto
+from itertools import product
 from typing import NamedTuple
 
 from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, PROTOCOL_MAP
@@ -17,6 +18,7 @@ from walrusmq.broker.settings.protection import maps_to_protection
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import LOOPBACK, PROTOCOLS
+from walrusmq.kafka_images.settings import admissions
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted
 from walrusmq.kafka_images.settings.image import CLIENT_PORT
 from walrusmq.kafka_images.settings.ports import Port, ports_in, protocols_in
@@ -26,7 +28,6 @@ from walrusmq.runtime.network.address import Address, is_loopback
 #: If one of these native settings is given, `BETWEEN_NODES` is the protocol of our internal port. In Kafka, it selects
 #: one of the listeners.
 OWN_PORTS = ("listen", "internal.listen", "join")
-ALLOW_EVERYONE = "allow.everyone.if.no.acl.found"
 
 _ABOUT_LISTENERS = re.compile(r"listener|ssl\.|sasl\.|tls\.|client\.(?:users|passwords)")
 _LISTS_USERS = re.compile(r"client\.(?:users|passwords)|listener\.name\..+\.sasl\.jaas\.config")
@@ -47,13 +48,29 @@ _WORDS = {
     Guard.CERTIFICATES: "client certificates",
     Guard.LOOPBACK: "loopback",
 }
+_ADMISSIONS = {
+    Guard.LOGINS: admissions.OF_LOGINS,
+    Guard.TLS: admissions.OF_TLS,
+    Guard.CERTIFICATES: admissions.OF_CERTIFICATES,
+}
 
 
 class GuardedPort(NamedTuple):
     """A port for clients, and the entry that asks for each of its guards."""
 
+    name: str
     number: int
     guards: dict[Guard, Entry | None]
+
+
+class Limit(NamedTuple):
+    """A source asks for a protection with the entry ``cause``, and so limits whom a setting may admit."""
+
+    cause: Entry
+    admission: admissions.Admission
+    listener: str = ""
+    final_listener: str = ""
+    """The listener of the merged set-up that takes the place of the source's."""
 
 
 def asks_for_security(setup: KafkaSetup) -> bool:
@@ -74,9 +91,8 @@ def may_be_protected(setup: KafkaSetup) -> bool:
 
 def refuse_lost_guards(merged: KafkaSetup, sources: list[KafkaSetup], *, is_in_image: bool) -> None:
     """Raise SettingError if the merged set-up lacks a protection that one of its sources asks for."""
-    if "authorizer" not in merged.own:
-        for source in sources:
-            _refuse_lost_acls(source, merged)
+    for source in sources:
+        _refuse_lost_acls(source, merged, sources)
 
     is_invalid = merged.has("listeners") and not ports_in(merged)  # `Settings.load` explains that
     if "listeners" in merged.own or is_invalid:
@@ -92,17 +108,61 @@ def refuse_lost_guards(merged: KafkaSetup, sources: list[KafkaSetup], *, is_in_i
         for cause, guard in _lost_guards(source, merged, final):
             raise _refusal(cause, guard, merged)
 
+    for source in sources:
+        for limit in _limits_of_ports(source, merged, final):
+            _refuse_widening(limit, source, merged, sources)
 
-def _refuse_lost_acls(source: KafkaSetup, merged: KafkaSetup) -> None:
+
+def _refuse_lost_acls(source: KafkaSetup, merged: KafkaSetup, sources: list[KafkaSetup]) -> None:
     cause = _authorizer(source)
-    if cause is None:
+    if cause is None or merged.own.get("authorizer", "").lower() == "none":
         return
 
-    if _authorizer(merged) is None:
+    if _authorizer(merged) is None and "authorizer" not in merged.own:
         raise merged.refusal(cause, "asks for ACLs, but would be ignored: remove it, or set WALRUS_AUTHORIZER=standard")
-    if source.in_force(ALLOW_EVERYONE).lower() == "false" and merged.in_force(ALLOW_EVERYONE).lower() == "true":
-        rival = merged.entries[ALLOW_EVERYONE]
-        raise merged.refusal(source.entries[ALLOW_EVERYONE], f"would lose to {rival.named}: remove one of them")
+    for admission in admissions.OF_ACLS:
+        _refuse_widening(Limit(cause, admission), source, merged, sources)
+
+
+def _limits_of_ports(source: KafkaSetup, merged: KafkaSetup, final: list[GuardedPort]) -> Iterator[Limit]:
+    asked = _asked_ports(source, merged)
+    by_guard: dict[Guard, tuple[admissions.Admission, ...]] = dict(_ADMISSIONS)
+    if any(map(_LISTS_USERS.fullmatch, source.entries)) or (ports_in(source) and _names_jaas_file(source)):
+        by_guard[Guard.LOGINS] += admissions.OF_LISTED_USERS
+
+    for port in final:
+        peers = [peer for peer in asked if peer.name == port.name] or _peers(port, asked)
+        for peer, guard in product(peers, port.guards):
+            if cause := peer.guards.get(guard):
+                yield from (Limit(cause, admission, peer.name, port.name) for admission in by_guard.get(guard, ()))
+
+
+def _refuse_widening(limit: Limit, source: KafkaSetup, merged: KafkaSetup, sources: list[KafkaSetup]) -> None:
+    admission = limit.admission
+    name = admission.name_in(source, limit.listener)
+    final_name = admission.name_in(merged, limit.final_listener)
+    is_chosen = (admission.our_name or admission.names[0]) in merged.own
+    if is_chosen or not admission.is_widened(source.text(name), merged.text(final_name)):
+        return
+
+    if not final_name:
+        raise merged.refusal(
+            source.entries[name],
+            "limits who gets in, but would be ignored: remove it, or put it with the settings that apply",
+        )
+
+    rival = merged.entries[final_name]
+    if name:
+        raise merged.refusal(source.entries[name], f"would lose to {rival.named}: remove one of them")
+
+    # A start script's entries are part of each source, and belong with the one that has the rest.
+    if not any({limit.cause, rival} <= set(other.entries.values()) for other in sources):
+        why = f"{rival.named} is from another source, and may let more clients in"
+        raise merged.refusal(limit.cause, f"asks for protection, but {why}: remove that, or give both in the same way")
+
+
+def _names_jaas_file(source: KafkaSetup) -> bool:
+    return "java.security.auth.login.config" in source.text("opts")
 
 
 def _authorizer(setup: KafkaSetup) -> Entry | None:
@@ -112,7 +172,7 @@ def _authorizer(setup: KafkaSetup) -> Entry | None:
 
 def _lost_guards(source: KafkaSetup, merged: KafkaSetup, final: list[GuardedPort]) -> Iterator[tuple[Entry, Guard]]:
     """Yield each entry of a source whose guard the final ports lack."""
-    asked = [_guarded(port, source) for port in _client_ports(source, merged) or _implied_ports(source, merged)]
+    asked = _asked_ports(source, merged)
 
     # Some port must have each guard. A port on loopback may be missing, since that lets nobody in.
     wishes = [(cause, guard) for port in asked for guard, cause in port.guards.items() if cause]
@@ -125,15 +185,23 @@ def _lost_guards(source: KafkaSetup, merged: KafkaSetup, final: list[GuardedPort
 
     # Each port must be as closed as the source's port with its number, or else as one of the source's ports.
     for port in final:
-        peers = [peer for peer in asked if peer.number == port.number] or asked
         lacks = [
             [(cause, guard) for guard, cause in peer.guards.items() if cause and guard not in port.guards]
-            for peer in peers
+            for peer in _peers(port, asked)
         ]
         yield from min(lacks, key=len, default=[])
 
     if not final or not all(Guard.LOGINS in port.guards for port in final):
         yield from ((cause, Guard.LOGINS) for cause in source.asking_for_logins)
+
+
+def _asked_ports(source: KafkaSetup, merged: KafkaSetup) -> list[GuardedPort]:
+    return [_guarded(port, source) for port in _client_ports(source, merged) or _implied_ports(source, merged)]
+
+
+def _peers(port: GuardedPort, asked: list[GuardedPort]) -> list[GuardedPort]:
+    """The ports of a source that a final port may stand for."""
+    return [peer for peer in asked if peer.number == port.number] or asked
 
 
 def _client_ports(setup: KafkaSetup, merged: KafkaSetup) -> list[Port]:
@@ -180,7 +248,7 @@ def _guarded(port: Port, setup: KafkaSetup) -> GuardedPort:
         guards[Guard.CERTIFICATES] = None  # the user's own choice satisfies every source
     elif Guard.TLS in guards and setup.text(deciding).lower() == "required":
         guards[Guard.CERTIFICATES] = setup.entries[deciding]
-    return GuardedPort(port.address.port, guards)
+    return GuardedPort(port.name, port.address.port, guards)
 
 
 def _guards_in(text: str) -> Guard:
@@ -198,7 +266,7 @@ def _signs_of_guards(source: KafkaSetup) -> list[tuple[Entry, Guard]]:
         signs[BETWEEN_NODES] = _guards_in(source.text(BETWEEN_NODES))
     if (protocol := source.text("inter.broker.listener.name").upper()) in PROTOCOLS:
         signs["inter.broker.listener.name"] = _guards_in(protocol)
-    if "java.security.auth.login.config" in source.text("opts") and source.has(MECHANISMS):
+    if _names_jaas_file(source) and source.has(MECHANISMS):
         signs["opts"] = Guard.LOGINS
 
     for name in source.entries:
