@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, complete_address
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
+from walrusmq.broker.settings.scopes import CLUSTER_SYNONYM
 from walrusmq.broker.settings.sources import AUTHORIZERS, KAFKAS_NAMES, MS_PER_UNIT, Setting, Source
 from walrusmq.broker.settings.value_types import ConfigType
 from walrusmq.protocol.errors import InvalidRequest
@@ -175,10 +176,19 @@ def _setting_row(setting: Setting, settings: Settings, known: str | None) -> Con
     value = synonyms[0].value if synonyms else known
     source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
 
-    if setting.name in settings.from_cluster and settings.is_stated(setting.name):
-        overruled = setting.render(settings.value_at_start(setting.name))
-        synonyms += (Synonym(setting.name, overruled, ConfigSource.NODE_AT_START),)
+    if setting.name in settings.from_cluster:
+        synonyms = tuple(_beside_clusters_value(synonyms, setting, settings))
     return _row(setting, settings, value, source, synonyms)
+
+
+def _beside_clusters_value(synonyms: Iterable[Synonym], setting: Setting, settings: Settings) -> Iterator[Synonym]:
+    """Tell the cluster's value by its name from the node's own, which comes last."""
+    for synonym in synonyms:
+        yield synonym._replace(name=CLUSTER_SYNONYM) if synonym.source is ConfigSource.NODE_AT_START else synonym
+
+    if settings.is_stated(setting.name):
+        overruled = setting.render(settings.value_at_start(setting.name))
+        yield Synonym(setting.name, overruled, ConfigSource.NODE_AT_START)
 
 
 def _row(

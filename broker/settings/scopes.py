@@ -14,6 +14,9 @@ from walrusmq.broker.settings.value_types import MAX_INT64
 
 Measure = Callable[[Any], list[int]]
 
+CLUSTER_SYNONYM = "walrus.cluster.value"
+"""In a node's DescribeConfigs, the name of the synonym that the node takes from its cluster."""
+
 
 class Scope(Enum):
     """Whose value of a setting counts."""

@@ -46,10 +46,10 @@ def test_the_commands_show_what_applies_and_no_secret(nodes, run):
     run("topics create t --config retention.bytes=5000")
     described = run("topics describe t")
     assert "cleanup policy: delete (default)" in described
-    assert "retention: forever (start settings), up to 5,000 bytes in each partition (set for this topic)" in described
+    assert "retention: forever (broker setting), up to 5,000 bytes in each partition (set for this topic)" in described
 
     shown = run("node get")
-    assert "log.retention.ms 2 -1 start settings, in place of 3600000" in shown
+    assert "log.retention.ms 2 -1 the cluster's value, in place of 3600000" in shown
     assert "num.partitions 1 2 start settings num.partitions 2 3 start settings" in shown
     assert "cluster.secret all" in shown
     assert SECRET not in shown + run("node get --all --json")
@@ -64,6 +64,10 @@ def test_the_commands_show_what_applies_and_no_secret(nodes, run):
 
     nodes.add({"listeners": "OUTSIDE://127.0.0.1:0", "listener.security.protocol.map": "OUTSIDE:PLAINTEXT"})
     assert run("doctor").count("nodes differ in the listener OUTSIDE, which these lack: 1, 2") == 1
+
+    shown = run("node get")
+    assert "num.partitions 3 2 the cluster's value" in shown
+    assert "log.retention.ms 2,3 3600000 node set" in shown
 
 
 def on_a_terminal(line, typed):

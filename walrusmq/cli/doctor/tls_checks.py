@@ -32,7 +32,7 @@ class HandshakeResult(NamedTuple):
 
 async def served_by(host: str, port: int, bootstrap: Servers) -> HandshakeResult | None:
     """A node's certificate. None if the command doesn't use TLS, or can't connect."""
-    context = _context_of(bootstrap)
+    context = bootstrap.ssl_context
     return None if context is None else await _probe(host, port, context)
 
 
@@ -44,7 +44,7 @@ async def tls_advice(address: str, bootstrap: Servers) -> str:
     trusting.verify_mode = ssl.CERT_NONE
 
     served = await _probe(host.strip("[]"), int(port), trusting) if port.isdecimal() else None
-    if served is None and _context_of(bootstrap) is None:
+    if served is None and bootstrap.ssl_context is None:
         return "the port doesn't answer a TLS handshake either: check that it is one of the node's listeners"
     if served is None:
         return (
@@ -60,15 +60,11 @@ async def tls_advice(address: str, bootstrap: Servers) -> str:
 
     if certificate.not_after_s < time.time():
         return f"{seen}. Replace it, for example with `walrusmq certificates --renew`"
-    if _context_of(bootstrap) is None:
+    if bootstrap.ssl_context is None:
         return f"{seen}. Name the file of that CA with --tls-ca"
     if await served_by(host.strip("[]"), int(port), bootstrap) is None:
         return f"{seen}. Use one of these hosts and that CA. `walrusmq certificates --host NAME` adds a host"
     return f"{seen}. That is fine, so the node refuses this client's certificate, or wants one. Its log says why"
-
-
-def _context_of(bootstrap: Servers) -> ssl.SSLContext | None:
-    return bootstrap.ssl_context
 
 
 async def _probe(host: str, port: int, context: ssl.SSLContext) -> HandshakeResult | None:

@@ -11,11 +11,11 @@ from typing import NamedTuple
 import click
 
 from walrusmq.broker.settings import SETTINGS
-from walrusmq.broker.settings.scopes import Scope
+from walrusmq.broker.settings.scopes import CLUSTER_SYNONYM, Scope
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, is_secret_name, unknown_setting
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.cli.nodes.listing import walrusmq_nodes
-from walrusmq.cli.output.configs import AT_START, DEFAULT, described_configs, source_text
+from walrusmq.cli.output.configs import DEFAULT, OF_BROKER, described_configs, source_text
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, tell
@@ -96,11 +96,15 @@ async def _ask(admin: Admin, node: NodeDetails, reachable: set[int]) -> list[Des
 
 def _node_value(config: DescribeConfigsResourceResult) -> NodeValue:
     source = source_text(config.config_source)
+    own = [synonym for synonym in config.synonyms if synonym.name != CLUSTER_SYNONYM]
+    if source == OF_BROKER:
+        source = "start settings" if len(own) == len(config.synonyms) else "the cluster's value"
+
     texts = [synonym.value or "" for synonym in config.synonyms]
     if config.is_sensitive or is_secret_name(config.name) or any(map(_URL_WITH_LOGIN.search, texts)):
         return NodeValue(None if source == DEFAULT else HIDDEN, source, None)
 
-    at_start = [synonym.value for synonym in config.synonyms if source_text(synonym.source) == AT_START]
+    at_start = [synonym.value for synonym in own if source_text(synonym.source) == OF_BROKER]
     is_replaced = at_start and at_start[-1] != config.value
     return NodeValue(config.value, source, at_start[-1] if is_replaced else None)
 
