@@ -353,7 +353,6 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
             if kwargs.get(name) is not None:
                 kwargs[name] = partial(asyncio.to_thread, partial(self._listen, kwargs[name]))
         self._client = client.Consumer(*args, **kwargs)
-        self._client._has_threads = True
 
     def _listen(self, listener: Callable[[Partitions], object], partitions: Partitions) -> None:
         self._listening.add(threading.current_thread())

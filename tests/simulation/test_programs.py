@@ -1,6 +1,7 @@
 """Our clients keep their rules inside programs that block, hang, fail, seek, pause and stop."""
 
 import asyncio
+import logging
 
 import pytest
 from simulation.brokers.mistakes import Edit, planted
@@ -177,3 +178,40 @@ async def test_a_leader_that_closes_in_the_middle_of_a_join_commits_its_work(wor
     await joining
     async with second:
         assert await second.committed(TopicPartition("t", 0)) == 3
+
+
+@pytest.mark.parametrize("kind", [Consumer, ShareConsumer])
+@in_virtual_time
+async def test_short_blocks_that_add_up_in_one_turn_of_the_loop_are_named_once(world, kind):
+    async def handle(record):
+        loop = asyncio.get_running_loop()
+        await asyncio.sleep(1 - loop.time() % 1)  # all resume at the next full second
+        world.clients.process.block(US_PER_S // 2)
+        if record.offset == 59:
+            consumer.stop_processing()
+
+    address = world.node.bootstrap_servers
+    await fill(address, "t", 60, 1, lambda number: {"key": b"%d" % number})
+
+    lines = []
+    logging.getLogger("walrusmq.client").addFilter(lines.append)
+    try:
+        async with kind(address, "t", group="g", auto_offset_reset="earliest") as consumer:
+            await consumer.process(handle, concurrency=20)
+    finally:
+        logging.getLogger("walrusmq.client").removeFilter(lines.append)
+    assert sum("the event loop stood still" in line.getMessage() for line in lines) == 1
+
+
+@pytest.mark.parametrize("kind", [Consumer, ShareConsumer])
+@in_virtual_time
+async def test_the_exit_of_a_handler_that_has_closed_its_consumer_ends_process(world, kind):
+    async def handle(record):
+        await consumer.close()
+        raise SystemExit(3)
+
+    address = world.node.bootstrap_servers
+    await fill(address, "t", 1, 1)
+    async with kind(address, "t", group="g", auto_offset_reset="earliest") as consumer:
+        with pytest.raises(SystemExit):
+            await consumer.process(handle)

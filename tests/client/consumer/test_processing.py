@@ -219,7 +219,7 @@ async def test_backlogs_that_fill_the_memory_starve_no_partition(bootstrap, topi
 
 @pytest.mark.parametrize("way", ["stop_processing", "close", "an error"])
 def test_threads_that_were_waited_for_count_as_handled(bootstrap, topic, way, caplog, monkeypatch):
-    monkeypatch.setattr("walrusmq.client.consumer.dispatcher.SILENCE_S", 0)
+    monkeypatch.setattr("walrusmq.client.process_calls.SILENCE_S", 0)
     asyncio.run(fill(bootstrap, topic, 10, 1))
 
     def handle(record):

@@ -14,7 +14,7 @@ from support.clients.kit import send_each
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, Producer, ShareConsumer, blocking
-from walrusmq.client import ClientError
+from walrusmq.client import ClientError, process_calls
 from walrusmq.client.share import processing as share_processing
 from walrusmq.client.share import session
 from walrusmq.client.share.group_configs import ShareConfigs
@@ -317,8 +317,8 @@ async def test_a_limit_that_cannot_be_asked_for_is_logged(caplog):
 
 @pytest.mark.parametrize("way", ["stop", "cancel"])
 async def test_stopping_waits_neither_forever_nor_in_silence(walrus, way, monkeypatch, caplog):
-    monkeypatch.setattr(share_processing, "SILENCE_S", 0)
-    monkeypatch.setattr(share_processing, "CANCEL_S", 0.05)
+    monkeypatch.setattr(process_calls, "SILENCE_S", 0)
+    monkeypatch.setattr(process_calls, "CANCEL_S", 0.05)
     send_each(walrus, "jobs", "a")
 
     async def handle(job):

@@ -31,7 +31,6 @@ from walrusmq.client.consumer.window import LANE_OF
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
-    ProcessCalls,
     check_handler,
 )
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
@@ -41,6 +40,7 @@ from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
+from walrusmq.client.process_calls import ProcessCalls
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import K, Record, V
 from walrusmq.client.tracing import Tracer, for_client
@@ -207,9 +207,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._group: Group | None = None
         self._member: Membership | None = None
         self._watches: list[asyncio.Task[None]] = []
-        self._calls = ProcessCalls[Dispatcher]()
-        self._has_threads = False
-        """Whether this is the inside of a blocking consumer."""
+        self._calls = ProcessCalls()
         self._closing = asyncio.Lock()
         self._uses_transactions = False
 
@@ -271,6 +269,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         async with self._closing:
             if self._reader is not None:
                 self._reader.fetcher.end(Closed("the consumer is closed"))
+                self._calls.cut_short()
             try:
                 if self._group is not None:
                     await self._group.leave()
@@ -465,7 +464,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             order=order,
             stops_at_end=until is not None,
             stop_timeout_s=stop_timeout_ms / 1000,
-            has_threads=self._has_threads,
+            has_threads=self._calls.has_threads,
         )
         dispatcher = Dispatcher(reader, attempts, rules)
 

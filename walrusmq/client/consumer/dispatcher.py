@@ -11,22 +11,21 @@ already begun. Without them, that later work couldn't be committed, and would be
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from walrusmq.client.consumer.attempts import Attempts
+from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import GROUP, Position
 from walrusmq.client.consumer.progress import Holdup
 from walrusmq.client.consumer.reader import GAP_SHARE, Reader
 from walrusmq.client.consumer.window import LANE_OF, Job, Window
-from walrusmq.client.errors import Unreadable
-from walrusmq.client.handlers import CANCEL_S, FIRST_WARNING_S, IN_HANDLER, described, is_own_cancellation, wait_at_most
+from walrusmq.client.handlers import FIRST_WARNING_S, is_own_cancellation
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import TURN_S, client_clock
-from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.process_calls import IN_HANDLER, ProcessCall
 from walrusmq.runtime.text.plurals import some_of
 from walrusmq.runtime.timing.clock import perf_counter
 
@@ -35,8 +34,6 @@ WAITING_PER_WORKER = 16
 MAX_WAITING_BYTES = 32 << 20
 """The limit on the waiting jobs of all partitions. Beyond it, each partition may still have one."""
 MAX_READS_PER_TURN = 256
-
-log = logging.getLogger("walrusmq.client")
 
 
 class Rules(NamedTuple):
@@ -47,15 +44,17 @@ class Rules(NamedTuple):
     stops_at_end: bool
     stop_timeout_s: float
     has_threads: bool
-    """Whether the handlers run in threads. Those can't be cancelled, so they are waited for, and their work counts."""
 
 
-class Dispatcher:
+class Dispatcher(ProcessCall):
     """The state of one ``process`` call."""
 
+    _subject = "process()"
+    _fetcher: Fetcher
+
     def __init__(self, reader: Reader, attempts: Attempts, rules: Rules) -> None:
+        super().__init__(reader.fetcher, rules.stop_timeout_s, has_threads=rules.has_threads)
         self._reader = reader
-        self._fetcher = reader.fetcher
         self._attempts = attempts
         self._rules = rules
         self._lane_of = LANE_OF[rules.order]
@@ -70,13 +69,6 @@ class Dispatcher:
         self._busy_workers = 0
         self._yield_at = 0.0
 
-        self._stopped_at: float | None = None
-        self._fill_until = math.inf
-        """Until when gaps may begin after the stop."""
-        self._error: BaseException | None = None
-        self._is_cut_short = False
-        """Whether `run` no longer waits for the handlers to finish."""
-
     async def run(self, closing: asyncio.Lock) -> None:
         """Handle records until the end or a stop. If one fails for good, raise the handler's last exception."""
         self._reader.begin_read()
@@ -86,29 +78,9 @@ class Dispatcher:
         ending = asyncio.create_task(self._stop_at_end())
 
         try:
-            await self._supervise()
-            async with closing:  # a handler may be closing the consumer, and must not be cancelled before that is done
-                pass
-        except asyncio.CancelledError:
-            if self._rules.has_threads:
-                self.stop()
-                await self._supervise()
-            if self._error is not None:
-                log.error("process() was cancelled after it had failed: %r", described(self._error))
-            raise
+            await super().run(closing)
         finally:
             ending.cancel()
-            await self._shut_down()
-
-        if self._error is not None:
-            raise self._error
-
-    def stop(self) -> None:
-        """Wind all partitions down, and let `run` return once the handlers have finished."""
-        if self._stopped_at is None:
-            self._stopped_at = perf_counter()
-            self._fill_until = self._stopped_at + self._rules.stop_timeout_s * GAP_SHARE
-        self._fetcher.notify()
 
     def holdups(self) -> Iterator[Holdup]:
         """The jobs that have begun and aren't finished."""
@@ -118,20 +90,6 @@ class Dispatcher:
             for job in window.failed:
                 if not job.is_stale:
                     yield Holdup(where, job.record.offset, "it waits for a retry", job.first_attempt_at, math.inf)
-
-    def _fail(self, error: BaseException) -> None:
-        """Begin nothing more, and let `run` raise the error."""
-        if self._error is None and not self._attempts.is_cancelled:
-            self._error = error
-        elif error is not self._error and error is not self._fetcher.failure:
-            log.warning("a handler failed while process() was ending: %r", described(error))
-
-        self.stop()
-        self._fill_until = -math.inf
-
-        # A program may call `process` again after each unreadable record, so the other handlers get a few seconds.
-        if not self._rules.has_threads and not isinstance(error, Unreadable):
-            self._is_cut_short = True
 
     async def _stop_at_end(self) -> None:
         if not self._rules.stops_at_end:
@@ -151,38 +109,13 @@ class Dispatcher:
         else:
             self.stop()
 
-    async def _supervise(self) -> None:
-        """Keep the workers busy until the stop, and then wait for them."""
-        while self._stopped_at is None:
-            await self._dispatch_and_wait(math.inf)
-
-        deadline = self._stopped_at + self._rules.stop_timeout_s
-        await self._wait_for_workers(min(self._stopped_at + SILENCE_S, deadline))
-        if self._error is not None and not self._rules.has_threads:
-            return
-
-        if self._busy_workers and not self._is_cut_short:
-            why = "is stopping" if self._error is None else f"has failed with {described(self._error)!r}"
-            log.warning("process() %s, and waits for the handler of %s", why, self._name_running())
-        await self._wait_for_workers(deadline)
-
-    async def _wait_for_workers(self, deadline: float) -> None:
-        while self._workers and not self._is_cut_short and perf_counter() < deadline:
-            await self._dispatch_and_wait(deadline)
-
-    async def _dispatch_and_wait(self, deadline: float) -> None:
-        if (failure := self._fetcher.failure) is not None:
-            self._fail(failure)
-            self._is_cut_short = True
-            return
-
+    async def _advance(self, deadline: float) -> None:
         self._add_worker()
         self._hand_over_leaving()
 
-        now = perf_counter()
-        if self._reader.fill_until > now:
+        if self._reader.fill_until > perf_counter():
             deadline = min(deadline, self._reader.fill_until)
-        await wait_at_most(None if deadline == math.inf else deadline - now, self._fetcher.wakeup.wait)
+        await self._wait_for_change(deadline)
 
     def _hand_over_leaving(self) -> None:
         """Give back the jobs of each revoked partition that has wound down. The group waits for that."""
@@ -204,16 +137,20 @@ class Dispatcher:
 
     def _add_worker(self) -> None:
         """Have one free worker look for a job. If it finds one, it adds the next worker."""
-        if self._turns and len(self._workers) == self._busy_workers < self._rules.concurrency:
+        if (
+            self._turns
+            and not self._has_cancelled
+            and len(self._workers) == self._busy_workers < self._rules.concurrency
+        ):
             worker = asyncio.create_task(self._work())
             self._workers.add(worker)
             worker.add_done_callback(self._remove_worker)
 
     def _remove_worker(self, worker: asyncio.Task[None]) -> None:
         self._workers.remove(worker)
-        if worker.cancelled() and not self._attempts.is_cancelled:  # the program has cancelled all tasks
+        if worker.cancelled() and not self._has_cancelled:  # the program has cancelled all tasks
             self._fail(asyncio.CancelledError())
-        if self._turns or self._stopped_at is not None:
+        if self._turns or self._is_stopping:
             self._fetcher.notify()
 
     async def _work(self) -> None:
@@ -240,7 +177,7 @@ class Dispatcher:
             window = self._windows[position.where] = Window(position, self._count_bytes)
         window.follow(position)
 
-        if position.holds or self._stopped_at is not None or self._fetcher.failure is not None:
+        if position.holds or self._is_stopping or self._fetcher.failure is not None:
             has_more = self._may_fill_gap(window)
         else:
             has_more = self._read_until_ready(window)
@@ -262,13 +199,16 @@ class Dispatcher:
         del self._turns[position]
 
     def _may_fill_gap(self, window: Window) -> bool:
+        if self._error is not None or self._has_cancelled or self._fetcher.failure is not None:
+            return False
+
         position = window.position
-        deadline = self._fill_until
+        deadline = self._stopped_at + self._stop_timeout_s * GAP_SHARE
         if position.holds:
             is_only_leaving = position.holds == {GROUP} and position.where in self._reader.leaving
             deadline = min(deadline, self._reader.fill_until) if is_only_leaving else -math.inf
 
-        return window.has_gap and perf_counter() < deadline and self._fetcher.failure is None
+        return window.has_gap and perf_counter() < deadline
 
     def _read_until_ready(self, window: Window) -> bool:
         """Read records until a job is ready or the turn is over. Returns False if the partition has to wait."""
@@ -340,31 +280,20 @@ class Dispatcher:
             self._offer_turn(job.position)
             self._add_worker()
 
-    async def _shut_down(self) -> None:
-        """Cancel the handlers that still run, and rewind to the records that aren't handled."""
-        self.stop()
-        self._fill_until = -math.inf
-        self._attempts.is_cancelled = True
-        for worker in self._workers:
-            worker.cancel()
+    def _tasks(self) -> Collection[asyncio.Task[None]]:
+        return self._workers
 
+    def _give_back(self) -> None:
+        self._attempts.is_cancelled = True
         self._reader.stalls.dispatchers.remove(self)
         self._fetcher.watchers.remove(self._offer_turn)
         for window in self._windows.values():
             self._reader.progress.rewind(window.position)
 
-        assert self._stopped_at is not None
-        left_s = self._stopped_at + self._rules.stop_timeout_s - perf_counter()
-        if self._busy_workers and left_s <= 0:
-            log.error("process() stops without the handler of %s, which will come again", self._name_running())
-
-        if self._workers:
-            await asyncio.wait(self._workers, timeout=CANCEL_S)
-        if self._busy_workers and left_s > CANCEL_S:
-            log.warning("process() waits for the cancelled handler of %s", self._name_running())
-            await asyncio.wait(self._workers, timeout=left_s - CANCEL_S)
-
     def _name_running(self) -> str:
         jobs = [job for window in self._windows.values() for job in window.running]
+        if not jobs:
+            return ""
+
         oldest = min(jobs, key=lambda job: job.attempt_at)
         return some_of([str(oldest)], len(jobs))

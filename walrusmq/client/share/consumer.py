@@ -26,7 +26,6 @@ from walrusmq.client.errors import (
 )
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
-    ProcessCalls,
     check_handler,
     require_awaitable,
 )
@@ -35,6 +34,7 @@ from walrusmq.client.network.background_jobs import watched
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.login import TokenProvider
+from walrusmq.client.process_calls import ProcessCalls
 from walrusmq.client.records import K, Record, V
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
@@ -154,7 +154,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._heartbeats: asyncio.Task[None] | None = None
         self._failures: list[FailedAcknowledgement] = []
         self._failure_count = 0
-        self._calls = ProcessCalls[Worker]()
+        self._calls = ProcessCalls()
         self._closing = asyncio.Lock()
         self._is_closed = False
 
@@ -219,6 +219,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             try:
                 if self._fetcher is not None:
                     self._fetcher.end(Closed("the consumer is closed"))
+                    self._calls.cut_short()
                     if self._heartbeats is not None:
                         self._heartbeats.cancel()
                     await self._fetcher.close(Closed("the consumer is closed"))
@@ -420,10 +421,10 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
                 await require_awaitable(handle(with_lock(self._deserializers.of_one(record), lock)))
 
-        worker = Worker(fetcher, handle_one, rules)
+        worker = Worker(fetcher, handle_one, rules, idle_s=idle_s, has_threads=self._calls.has_threads)
         with self._calls.track(worker):
             try:
-                await worker.run(idle_s, self._closing)
+                await worker.run(self._closing)
                 await fetcher.flush()
             finally:
                 self._failures = []

@@ -120,18 +120,18 @@ class ShareFetcher:
         self._jobs = BackgroundJobs("consumer", self.notify, self.end)
         self._tasks: set[asyncio.Task[None]] = set()
         self._fetching: asyncio.Task[None] | None = None
-        self._change = asyncio.Event()
+        self.wakeup = asyncio.Event()
         self._maintenance = watched(self._maintain_locks(), "consumer", self.end)
 
     def notify(self) -> None:
         """Wake the callers that wait for partitions or leaders."""
-        self._change.set()
-        self._change.clear()
+        self.wakeup.set()
+        self.wakeup.clear()
 
     async def change(self) -> None:
         """Wait for `notify`. Raises the error that stopped the fetching."""
         if self.failure is None:
-            await self._change.wait()
+            await self.wakeup.wait()
         if self.failure is not None:
             raise self.failure
 
@@ -237,7 +237,7 @@ class ShareFetcher:
         began = perf_counter()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(timeout_s, TICK_S)):
-                await self._change.wait()
+                await self.wakeup.wait()
         if self._member.assigned or HEARTBEATS in self.outages:
             return
         waited_s = perf_counter() - began

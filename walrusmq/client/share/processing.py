@@ -14,23 +14,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Awaitable, Callable, Collection
 from typing import NamedTuple
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.errors import check_positive
 from walrusmq.client.handlers import (
-    CANCEL_S,
-    IN_HANDLER,
     LAST_RETRY_S,
     described,
     is_own_cancellation,
     is_records_fault,
-    wait_at_most,
 )
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.process_calls import IN_HANDLER, ProcessCall
 from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock
@@ -81,14 +78,24 @@ class Rules(NamedTuple):
         return max(min(doubled_s, LAST_RETRY_S), self.retry_delay_s, outage_delay_s)
 
 
-class Worker:
+class Worker(ProcessCall):
     """The state of one ``process`` call. Until it is acknowledged, a job is queued, running, or waiting for a retry."""
 
+    _subject = "the worker"
+    _fetcher: ShareFetcher
+
     def __init__(
-        self, fetcher: ShareFetcher, handle: Callable[[Record, AcquisitionLock], Awaitable[object]], rules: Rules
+        self,
+        fetcher: ShareFetcher,
+        handle: Callable[[Record, AcquisitionLock], Awaitable[object]],
+        rules: Rules,
+        *,
+        idle_s: float,
+        has_threads: bool,
     ) -> None:
+        super().__init__(fetcher, rules.stop_timeout_s, has_threads=has_threads)
         self._clock = client_clock()
-        self._fetcher = fetcher
+        self._idle_s = idle_s
         self._handle = handle
         self._rules = rules
         self._queued: list[Job] = []
@@ -112,34 +119,19 @@ class Worker:
         self._probe_at: float | None = None
         """When to take the next job, if the last one has failed."""
         self._changes = 0
-        self._stop_at = math.inf
-        self._has_cancelled = False
-        self._fatal: BaseException | None = None
 
-    def stop(self) -> None:
-        """Take no more jobs, and let `run` return once the handlers have finished."""
-        self._stop_at = min(self._stop_at, perf_counter() + self._rules.stop_timeout_s)
-        self._hung.clear()
-        self._note_change()
-
-    async def run(self, idle_s: float, closing: asyncio.Lock) -> None:
+    async def run(self, closing: asyncio.Lock) -> None:
         """Work until the queue is idle, or `stop` is called. Raises a handler's fatal error, such as SystemExit."""
         self._fetcher.idle_s = 0
         try:
-            await self._work(idle_s)
+            await super().run(closing)
         finally:
-            self.stop()
-            try:
-                async with closing:  # a handler may be closing the consumer, and must not be cancelled before that
-                    pass
-            finally:
-                await self._wind_down()
-            if self._fatal is not None:
-                raise self._fatal
+            self._put_back(list(self._running.values()))
 
-    @property
-    def _is_stopping(self) -> bool:
-        return self._stop_at < math.inf
+    def stop(self) -> None:
+        super().stop()
+        self._hung.clear()
+        self._note_change()
 
     @property
     def _is_busy(self) -> bool:
@@ -151,26 +143,29 @@ class Worker:
         self._fetcher.idle_s = 0
         self._fetcher.notify()
 
-    async def _work(self, idle_s: float) -> None:
-        while self._fatal is None and perf_counter() < self._stop_at:
-            if self._is_stopping:
-                self._end_waits()
+    def _tasks(self) -> Collection[asyncio.Task[None]]:
+        return self._running
 
-            if self._is_busy and self._is_stopping:
-                await self._wait_for_handlers("the worker is stopping", self._fetcher.change)
-            elif self._is_busy and (self._queued or self._due):
-                await self._make_way()
-            elif self._queued:
-                await self._start_queued()
-            elif self._is_stopping:
-                return
-            elif self._is_alone and not self._is_busy:
-                await self._fetcher.flush()  # the next job may kill the worker
-                self._is_alone = False
-            elif (room := self._room()) <= 0:
-                await wait_at_most(PROBE_S if self._probe_at else None, self._fetcher.change)
-            elif not await self._fetch(room, idle_s):
-                return
+    def _has_work(self) -> bool:
+        return bool(self._running or (self._queued and not self._is_interrupted))
+
+    async def _advance(self, deadline: float) -> None:
+        if self._is_stopping:
+            self._end_waits()
+
+        if self._is_busy and self._is_stopping:
+            await self._wait_for_change(deadline)
+        elif self._is_busy and (self._queued or self._due):
+            await self._make_way()
+        elif self._queued:
+            await self._start_queued()
+        elif self._is_alone and not self._is_busy:
+            await self._fetcher.flush()  # the next job may kill the worker
+            self._is_alone = False
+        elif (room := self._room()) <= 0:
+            await self._wait_for_change(perf_counter() + PROBE_S if self._probe_at else math.inf)
+        elif not await self._fetch(room):
+            self.stop()
 
     def _room(self) -> int:
         """How many jobs to fetch now."""
@@ -181,7 +176,7 @@ class Worker:
             return min(room, int(perf_counter() >= self._probe_at))
         return room
 
-    async def _fetch(self, room: int, idle_s: float) -> bool:
+    async def _fetch(self, room: int) -> bool:
         """Take jobs, and start those that may run. False if the worker is idle."""
         fetcher = self._fetcher
         changes = self._changes
@@ -191,7 +186,7 @@ class Worker:
             jobs = await fetcher.next_records(1, 0, only=due)
             self._due = None
         else:
-            jobs = await fetcher.next_records(room, idle_s=idle_s, is_wanted=lambda: self._changes == changes)
+            jobs = await fetcher.next_records(room, idle_s=self._idle_s, is_wanted=lambda: self._changes == changes)
         if jobs:
             self._admit(jobs)
             await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers
@@ -212,7 +207,7 @@ class Worker:
             is_first = not self._is_busy and not self._queued
             if self._is_stopping and lock.limit.can_put_back:
                 self._put_back([lock])
-            elif not (lock.is_last or self._queued or self._fatal):
+            elif not (lock.is_last or self._queued or self._is_interrupted):
                 self._start(record, lock)
             elif is_first or not lock.limit.can_put_back:
                 self._queued.append((record, lock))
@@ -227,10 +222,22 @@ class Worker:
         After `HUNG_S`, mark them as hung, unless the running job is itself on its last delivery.
         """
         hung_at = math.inf if self._is_alone else perf_counter() + HUNG_S
-        await self._wait_for_handlers("a job on its last delivery must run alone", self._fetcher.change, hung_at)
-        if self._is_busy and not self._is_stopping and perf_counter() >= hung_at:
-            log.error("the handler of %s seems to hang, so last deliveries no longer wait for it", self._names())
+        if await self._stays_busy_until(min(perf_counter() + SILENCE_S, hung_at)):
+            log.warning(
+                "a job on its last delivery must run alone, and waits for the handler of %s", self._name_running()
+            )
+
+        if await self._stays_busy_until(hung_at):
+            log.error("the handler of %s seems to hang, so last deliveries no longer wait for it", self._name_running())
             self._hung.update(self._running)
+
+    async def _stays_busy_until(self, deadline: float) -> bool:
+        """Wait for the handlers. False if they end, or the worker stops or fails, before the deadline."""
+        while self._is_busy and not self._is_stopping and self._fetcher.failure is None:
+            if perf_counter() >= deadline:
+                return True
+            await self._wait_for_change(deadline)
+        return False
 
     async def _start_queued(self) -> None:
         await self._fetcher.flush()  # the next job may kill the worker
@@ -263,9 +270,9 @@ class Worker:
             if is_own_cancellation(error):
                 raise
             if is_records_fault(error):
-                self._fail(lock, error)
+                self._handle_failure(lock, error)
             else:  # stop the worker, or it would use up the deliveries of every job
-                self._fatal = self._fatal or error
+                self._fail(error)
         else:
             self._probe_at = None
             self._fetcher.auto_acknowledge(lock, AcknowledgeType.ACCEPT)
@@ -274,10 +281,10 @@ class Worker:
         """Whether a job is still wanted. Other handlers may have run since it was fetched."""
         if lock.lost is not None or lock.ack_type is not None or perf_counter() >= lock.expires_at:
             return False
-        return self._fatal is None and not (self._is_stopping and lock.limit.can_put_back)
+        return not self._is_interrupted and not (self._is_stopping and lock.limit.can_put_back)
 
-    def _fail(self, lock: AcquisitionLock, error: BaseException) -> None:
-        if self._has_cancelled:  # our cancellation may have caused the failure, so the job is put back
+    def _handle_failure(self, lock: AcquisitionLock, error: BaseException) -> None:
+        if self._is_interrupted:  # our cancellation or Ctrl-C may have caused the failure, so the job is put back
             log.warning("handling %s failed as the worker stopped: %r", lock, described(error), exc_info=error)
             return
         is_retried = lock.ack_type is None and not lock.is_last
@@ -321,40 +328,9 @@ class Worker:
         for lock in locks:
             self._fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
 
-    async def _wait_for_handlers(
-        self, why: str, change: Callable[[], Awaitable[object]], end_at: float = math.inf
-    ) -> None:
-        """Wait until the handlers have ended, the worker fails or is stopped, or the time ``end_at`` has come."""
-        warn_at = perf_counter() + SILENCE_S
-        fatal = self._fatal
-        stop_at = self._stop_at
-        end_at = min(end_at, stop_at)
-        while self._is_busy and (fatal, stop_at) == (self._fatal, self._stop_at) and (now := perf_counter()) < end_at:
-            if now >= warn_at:
-                warn_at = math.inf
-                log.warning("%s, and waits for the handler of %s", why, self._names())
-            left_s = min(warn_at, end_at) - now
-            await wait_at_most(None if left_s == math.inf else left_s, change)
-
-    async def _wind_down(self) -> None:
+    def _give_back(self) -> None:
         self._end_waits()
         self._put_back([lock for _, lock in self._queued])
 
-        self._has_cancelled = True
-        for task in self._running:
-            task.cancel()
-
-        self._stop_at = max(self._stop_at, perf_counter() + CANCEL_S)
-        change = partial(asyncio.wait, self._running.keys(), return_when=asyncio.FIRST_COMPLETED)
-        try:
-            while self._running and perf_counter() < self._stop_at:
-                await self._wait_for_handlers("the worker is stopping", change)
-        finally:
-            if self._running:
-                log.error("the worker stops without the handler of %s, which may come again", self._names())
-            self._put_back(list(self._running.values()))
-            for task in self._running:
-                task.cancel()
-
-    def _names(self) -> str:
+    def _name_running(self) -> str:
         return first_few([str(lock) for task, lock in self._running.items() if task not in self._hung], 1)

@@ -54,6 +54,7 @@ def process_in_threads(
 ) -> None:
     """Run a consumer's ``process`` with handlers in threads. After Ctrl-C, running handlers may finish."""
     check_handler(handle)
+    consumer._calls.has_threads = True
     is_running = threading.Lock()
     calls: set[Future[None]] = set()
 
@@ -61,14 +62,7 @@ def process_in_threads(
         context = contextvars.copy_context()
         calls.add(future := threads.submit(lambda: context.run(call_in_thread, handle, record)))
         future.add_done_callback(calls.discard)
-        call = asyncio.wrap_future(future)
-        try:
-            await shielded(call)
-        except asyncio.CancelledError:
-            # A `Consumer` cancels this only once it has stopped waiting for the thread.
-            if isinstance(consumer, Consumer) or consumer._is_closed:
-                raise
-            await call
+        await shielded(asyncio.wrap_future(future))
 
     async def work() -> None:
         with is_running:
@@ -77,8 +71,9 @@ def process_in_threads(
     threads = ThreadPoolExecutor(max(rules["concurrency"], 1))
     try:
         run(work())
-    except Closed:  # a handler has closed the consumer
-        wait(calls.copy(), rules["stop_timeout_ms"] / 1000)
+    except Closed:
+        if not consumer._calls.is_abandoned:  # a handler has closed the consumer
+            wait(calls.copy(), rules["stop_timeout_ms"] / 1000)
         raise
     except BaseException:
         try:

@@ -1,0 +1,300 @@
+"""How a call of ``process`` stops and waits for its handlers, in a `Consumer` and a `ShareConsumer` alike.
+
+After a stop, the handlers may finish until the stop timeout. An error or a cancellation cancels them at once, unless
+they run in threads. Those can't be cancelled, so they are waited for, and their work counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Protocol
+
+from walrusmq.client.errors import Unreadable
+from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
+from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.runtime.timing.clock import perf_counter
+
+CANCEL_S = 1.0
+"""How long handlers get to react to their cancellation, once the time for stopping is over."""
+STANDSTILL_S = 5.0
+"""An event loop that stands still for this long is logged. By default, Kafka allows sessions as short as 6 s."""
+LOOP_CHECK_S = 1.0
+
+IN_HANDLER: ContextVar[object] = ContextVar("in a handler", default=None)
+"""The `ProcessCall` whose handler is calling."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class Fetching(Protocol):
+    """A consumer's fetcher, as a `ProcessCall` sees it."""
+
+    failure: BaseException | None
+    wakeup: asyncio.Event
+
+    def notify(self) -> None: ...
+
+
+class ProcessCall(ABC):
+    """One call of ``process``. A subclass decides which handlers begin."""
+
+    _subject: str
+    """What the log calls it."""
+
+    def __init__(self, fetcher: Fetching, stop_timeout_s: float, *, has_threads: bool) -> None:
+        self._fetcher = fetcher
+        self._stop_timeout_s = stop_timeout_s
+        self._has_threads = has_threads
+
+        self._stopped_at = math.inf
+        self._error: BaseException | None = None
+        self._is_interrupted = False
+        """Whether more than a stop has happened: an error, a cancellation, or the end of the stop timeout."""
+        self._is_cut_short = False
+        """Whether `run` no longer waits for the handlers to finish."""
+        self._has_cancelled = False
+
+    @abstractmethod
+    async def _advance(self, deadline: float) -> None:
+        """Begin what may begin, or wait for a change, at most until the deadline."""
+
+    @abstractmethod
+    def _tasks(self) -> Collection[asyncio.Task[None]]:
+        """The tasks that call handlers."""
+
+    @abstractmethod
+    def _name_running(self) -> str:
+        """Name the records whose handlers run. Empty if there are none."""
+
+    @abstractmethod
+    def _give_back(self) -> None:
+        """Let unhandled records come again, since the handlers are about to be cancelled."""
+
+    def _has_work(self) -> bool:
+        """Whether a stop has anything to wait for."""
+        return bool(self._tasks())
+
+    @property
+    def _is_stopping(self) -> bool:
+        return self._stopped_at < math.inf
+
+    @property
+    def _stop_deadline(self) -> float:
+        return self._stopped_at + self._stop_timeout_s
+
+    async def run(self, closing: asyncio.Lock) -> None:
+        """Handle records until a stop. Raises the error that has caused it, if any."""
+        watch = asyncio.create_task(_warn_of_standstills())
+        try:
+            await self._work_and_stop(closing)
+        except asyncio.CancelledError:
+            if not _is_exit(self._error):
+                if self._error is not None:
+                    log.error("%s was cancelled after it had failed: %r", self._subject, described(self._error))
+                raise
+        finally:
+            watch.cancel()
+
+        if self._error is not None:
+            raise self._error
+
+    def stop(self) -> None:
+        """Take no more records, and let `run` return once the handlers have finished."""
+        if not self._is_stopping:
+            self._stopped_at = perf_counter()
+            self._fetcher.notify()
+
+    def cut_short(self) -> None:
+        """Wait for no handler, not even in a thread, because the consumer is closing."""
+        if self._has_work() and self._fetcher.failure is not None:
+            self._fail(self._fetcher.failure)
+
+        self._is_cut_short = True
+        self._fetcher.notify()
+
+    def _interrupt(self) -> None:
+        self._is_interrupted = True
+        self.stop()
+
+    def _fail(self, error: BaseException) -> None:
+        """Begin nothing more, and let `run` raise the first exit, or else the first error."""
+        is_first = self._error is None and not self._has_cancelled
+        if is_first or (_is_exit(error) and not _is_exit(self._error)):
+            unraised = self._error
+            self._error = error
+        else:
+            unraised = error
+
+        if unraised is not None and unraised not in (self._error, self._fetcher.failure):
+            log.warning("a handler failed while %s was ending: %r", self._subject, described(unraised))
+        self._interrupt()
+
+        # A program may call `process` again after each unreadable record, so the other handlers get a few seconds.
+        if not self._has_threads and not isinstance(error, Unreadable):
+            self._is_cut_short = True
+
+    async def _work_and_stop(self, closing: asyncio.Lock) -> None:
+        try:
+            while not self._is_stopping:
+                await self._step(math.inf)
+            await self._let_handlers_finish()
+        except asyncio.CancelledError:
+            self._interrupt()
+            if self._has_threads:
+                await self._let_handlers_finish()
+            raise
+        finally:
+            try:
+                async with closing:  # a handler may be closing the consumer, and must not be cancelled before that
+                    pass
+            finally:
+                await self._cancel_handlers()
+
+    async def _step(self, deadline: float) -> None:
+        if self._fetcher.failure is not None and self._error is None:
+            self._fail(self._fetcher.failure)
+            return
+
+        try:
+            await self._advance(deadline)
+        except Exception as error:
+            self._fail(error)
+
+    async def _wait_for_change(self, deadline: float) -> None:
+        timeout_s = None if deadline == math.inf else deadline - perf_counter()
+        await wait_at_most(timeout_s, self._fetcher.wakeup.wait)
+
+    async def _let_handlers_finish(self) -> None:
+        await self._work_until(min(self._stopped_at + SILENCE_S, self._stop_deadline))
+        if self._is_cut_short or (self._error is not None and not self._has_threads):
+            return
+
+        self._warn_of_waiting()
+        await self._work_until(self._stop_deadline)
+
+    async def _work_until(self, deadline: float) -> None:
+        while self._has_work() and not self._is_cut_short and perf_counter() < deadline:
+            await self._step(deadline)
+
+    async def _cancel_handlers(self) -> None:
+        is_giving_up = self._has_threads or not self._is_interrupted  # they have had their time already
+        self._interrupt()
+        self._has_cancelled = True
+        self._give_back()
+
+        if is_giving_up:
+            self._report_unfinished()
+
+        self._cancel_tasks()
+        try:
+            await self._wait_for_tasks(CANCEL_S)
+            if not is_giving_up:
+                self._warn_of_waiting()
+                await self._wait_for_tasks(self._stop_deadline - perf_counter())
+        finally:
+            if not is_giving_up:
+                self._report_unfinished()
+            self._cancel_tasks()
+
+    def _cancel_tasks(self) -> None:
+        for task in self._tasks():
+            task.cancel()
+
+    async def _wait_for_tasks(self, timeout_s: float) -> None:
+        if tasks := self._tasks():
+            await asyncio.wait(tasks, timeout=timeout_s)
+
+    def _warn_of_waiting(self) -> None:
+        if running := self._name_running():
+            why = "is stopping" if self._error is None else f"has failed with {described(self._error)!r}"
+            log.warning("%s %s, and waits for the handler of %s", self._subject, why, running)
+
+    def _report_unfinished(self) -> None:
+        if running := self._name_running():
+            log.error("%s stops without the handler of %s, which may come again", self._subject, running)
+
+
+class ProcessCalls:
+    """A consumer's running calls of ``process``."""
+
+    def __init__(self) -> None:
+        self.running: dict[ProcessCall, asyncio.Event] = {}
+        """Each has an event that is set when it has ended."""
+        self.has_threads = False
+        """Whether this is the inside of a blocking consumer."""
+        self.is_stop_due = False
+        """Whether `stop` came before ``process``."""
+        self.is_abandoned = False
+        """Whether Ctrl-C has ended the wait for the handlers."""
+
+    @property
+    def is_calling(self) -> bool:
+        """Whether the caller is one of their handlers, or a task or thread that it has started."""
+        return IN_HANDLER.get() in self.running
+
+    @contextmanager
+    def track(self, call: ProcessCall) -> Iterator[None]:
+        """Count a call as running during the block."""
+        self.running[call] = asyncio.Event()
+        self.is_abandoned = False
+        if self.is_stop_due:
+            self.is_stop_due = False
+            call.stop()
+
+        try:
+            yield
+        finally:
+            self.running.pop(call).set()
+
+    def stop(self) -> None:
+        """Stop the running calls, or else the next one."""
+        self.is_stop_due = not self.running
+        for call in self.running:
+            call.stop()
+
+    def cut_short(self) -> None:
+        """Tell the calls that the consumer is closing."""
+        for call in self.running:
+            call.cut_short()
+
+    async def finish(self) -> None:
+        """Stop the calls, and wait for them. Does nothing inside a handler, which would wait for itself."""
+        if self.is_calling or self.is_abandoned:
+            return
+
+        self.stop()
+        try:
+            for has_ended in list(self.running.values()):
+                await has_ended.wait()
+        except asyncio.CancelledError:
+            self.is_abandoned = True
+            raise
+
+
+def _is_exit(error: BaseException | None) -> bool:
+    """Whether an error is meant to end the program, like SystemExit."""
+    return error is not None and not isinstance(error, (Exception, asyncio.CancelledError))
+
+
+async def _warn_of_standstills() -> None:
+    """Handlers that await and then block may all resume in one turn of the loop, so that their blocks add up.
+
+    Holding them back for a heartbeat would let their own timeouts expire, although their answers have arrived.
+    """
+    while True:
+        due_at = perf_counter() + LOOP_CHECK_S
+        await asyncio.sleep(LOOP_CHECK_S)
+
+        if (late_s := perf_counter() - due_at) >= STANDSTILL_S:
+            log.warning(
+                "the event loop stood still for %.0f s, without heartbeats. If handlers block, their times add up:"
+                " use asyncio.to_thread, or a lower concurrency",
+                late_s,
+            )
+            await asyncio.sleep(NEXT_WARNING_S)
