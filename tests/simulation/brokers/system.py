@@ -45,6 +45,7 @@ from walrusmq.segments.sync import commit
 
 CLIENTS = ("client.consumer", "client.network", "client.producer", "client.share")
 PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics", *CLIENTS)
+SINGLE_MODULES = ("walrusmq.client.process_calls",)
 NOT_SIMULATED = (
     "walrusmq.broker.overview.pages",
     "walrusmq.metrics.exporter",
@@ -141,7 +142,7 @@ def _replacements() -> list[tuple[object, object]]:
 
 
 def _modules() -> list[ModuleType]:
-    names = []
+    names = list(SINGLE_MODULES)
     for name in PACKAGES:
         package = importlib.import_module(f"walrusmq.{name}")
         names += [found.name for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")]
