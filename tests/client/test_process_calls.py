@@ -23,10 +23,11 @@ def consumer(request, walrus, monkeypatch):
 
 
 @pytest.mark.skipif(not hasattr(signal, "pthread_kill"), reason="this system can't signal a thread")
-def test_close_names_a_hung_handler_and_ctrl_c_ends_the_wait(walrus, consumer, caplog):
+def test_close_names_a_hung_handler_and_ctrl_c_ends_the_wait(consumer, caplog):
     has_begun = threading.Event()
     is_interrupted = threading.Event()
     may_end = threading.Event()
+    pressing = threading.Lock()
 
     def interrupt_once(*_):
         if not is_interrupted.is_set():
@@ -35,7 +36,9 @@ def test_close_names_a_hung_handler_and_ctrl_c_ends_the_wait(walrus, consumer, c
 
     def press_ctrl_c():
         """Python misses a signal that comes just as the thread begins to wait, so this may have to be repeated."""
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        with pressing:
+            if not may_end.is_set():
+                signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
         return is_interrupted.wait(1)
 
     def hang(record):
@@ -53,7 +56,8 @@ def test_close_names_a_hung_handler_and_ctrl_c_ends_the_wait(walrus, consumer, c
                 consumer.close()
             assert isinstance(processing.exception(PATIENCE_S), Closed)
         finally:
-            may_end.set()
+            with pressing:
+                may_end.set()
             signal.signal(signal.SIGUSR1, before)
 
     assert "stops without the handler of jobs-0 at offset 0" in caplog.text
