@@ -73,9 +73,10 @@ def started(command: list[str], address: str, folder: Path) -> Iterator[tuple[su
     process = spawn(command, folder)
     try:
         while not _answers(address):
-            if process.poll() is not None or time.perf_counter() > began + START_TIMEOUT_S:
+            waited_s = time.perf_counter() - began
+            if process.poll() is not None or waited_s > START_TIMEOUT_S:
                 raise RuntimeError(f"the broker did not start: {logged(folder).strip()}")
-            time.sleep(0.001)
+            time.sleep(max(0.001, waited_s / 500))  # constant polling would take CPU from a slow start
         yield process, time.perf_counter() - began
     finally:
         process.kill()

@@ -187,7 +187,7 @@ def workshop(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRe
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if item.get_closest_marker("repetition"):
+    if item.get_closest_marker("repetition") or item.get_closest_marker("alone"):
         item.add_marker(pytest.mark.soak)
 
 

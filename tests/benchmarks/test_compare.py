@@ -1,13 +1,13 @@
 """The comparison with Apache Kafka pairs the right values, and gives every row."""
 
 import argparse
-import subprocess
 import sys
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from support.processes.benchmark_process import run_benchmark
 
 from benchmarks import compare
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
@@ -89,7 +89,7 @@ def test_the_brokers_take_turns_at_going_first_and_keep_their_columns():
     assert one_round(1, measures) == [("ours", 3), ("Kafka", 2)]
 
 
-@pytest.mark.soak
+@pytest.mark.alone
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_small_comparison_gives_every_row():
@@ -97,8 +97,8 @@ def test_a_small_comparison_gives_every_row():
         class_path()
     except KafkaUnavailable as error:
         pytest.skip(str(error))
-    command = [sys.executable, "-m", "benchmarks.compare", "--runs", "1", "--warm-up", "1", "--scale", "0.02"]
-    table = subprocess.check_output(command, cwd=ROOT, text=True)
+
+    table = run_benchmark("compare", "--runs", "1", "--warm-up", "1", "--scale", "0.02")
     names = {load.name for load in DEFAULTS + SAME_DURABILITY} | {"start"}
     assert {line.split(" | ")[0][2:] for line in table.splitlines() if line.endswith(") |")} == names
     for name in *(load.name for load in THREE_REPLICAS), "three idle nodes", "a leader is killed":

@@ -1,16 +1,15 @@
 """The comparison of share groups gives every row."""
 
-import subprocess
 import sys
-from pathlib import Path
 
 import pytest
+from support.processes.benchmark_process import run_benchmark
 
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
 from benchmarks.queues import LOADS
 
 
-@pytest.mark.soak
+@pytest.mark.alone
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_a_small_comparison_gives_every_row():
@@ -18,6 +17,6 @@ def test_a_small_comparison_gives_every_row():
         class_path()
     except KafkaUnavailable as error:
         pytest.skip(str(error))
-    command = [sys.executable, "-m", "benchmarks.queues", "--runs", "1", "--warm-up", "0", "--scale", "0.1"]
-    table = subprocess.check_output(command, cwd=Path(__file__).parents[2], text=True)
+
+    table = run_benchmark("queues", "--runs", "1", "--warm-up", "0", "--scale", "0.1")
     assert {line.split(" | ")[0] for line in table.splitlines() if " to " in line} == {f"| {name}" for name in LOADS}

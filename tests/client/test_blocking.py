@@ -45,7 +45,7 @@ def test_the_first_argument_must_be_an_address(name: str, wrong: object) -> None
         getattr(blocking, name)(wrong)
 
 
-@pytest.mark.parametrize("limit_s", [PATIENCE_S, pytest.param(0.3, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("limit_s", [PATIENCE_S, pytest.param(0.3, marks=pytest.mark.alone)])
 def test_ctrl_c_interrupts_calls_that_wait_for_a_broker_that_hangs(walrus: Broker, limit_s: float) -> None:
     def interrupt(call: Callable[[], object]) -> None:
         def press_when_it_waits() -> None:

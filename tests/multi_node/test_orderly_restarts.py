@@ -51,7 +51,7 @@ def test_no_metadata_command_fails_in_a_rolling_restart(tmp_path: Path) -> None:
     assert longest_gap_in_a_rolling_restart_s(patient_cluster(tmp_path, 3)) < PATIENCE_S
 
 
-@pytest.mark.soak
+@pytest.mark.alone
 def test_a_rolling_restart_barely_delays_metadata_commands(tmp_path: Path) -> None:
     assert longest_gap_in_a_rolling_restart_s(cluster(tmp_path, 3)) < SHORTEST_ELECTION_S
 

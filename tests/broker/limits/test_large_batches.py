@@ -23,7 +23,7 @@ from walrusmq.protocol.frames import MAX_FRAME_BYTES
 
 SIZES = [
     pytest.param(17 << 20, marks=pytest.mark.slow, id="17 MB"),
-    pytest.param(MAX_FRAME_BYTES, marks=pytest.mark.soak, id="the default socket.request.max.bytes"),
+    pytest.param(MAX_FRAME_BYTES, marks=pytest.mark.alone, id="the default socket.request.max.bytes"),
 ]
 ENVELOPE_BYTES = 200
 """What a Produce request has besides the value."""
