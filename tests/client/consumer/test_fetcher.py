@@ -8,6 +8,7 @@ import struct
 import pytest
 from freezegun import freeze_time
 from support.external.foreign_broker import foreign_broker
+from support.seeds import soak_only
 from support.waiting import until
 
 from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, Timeout, Unreadable
@@ -54,7 +55,9 @@ async def test_all_of_a_topic_that_is_created_again_is_read(bootstrap, topic, pa
         await until(lambda: len(consumer.assignment()) == partitions)
 
 
+@pytest.mark.parametrize("bootstrap", ["walrusmq", *soak_only("kafka")], indirect=True)
 async def test_records_that_have_arrived_come_together(bootstrap, topic):
+    """With rotation, they might lie in several segments, and so arrive one after another."""
     await create(bootstrap, topic, 1, b"")
     async with Consumer(bootstrap, topic) as consumer:
         (records,) = (await consumer.getmany(timeout_ms=30_000, max_records=4)).values()

@@ -6,6 +6,7 @@ import asyncio
 import re
 
 import pytest
+from support.clients.own import fill
 from support.external.foreign_broker import foreign_broker
 from support.waiting import until
 
@@ -179,6 +180,29 @@ async def test_two_members_read_each_record_of_a_topic_that_is_created_again_onc
             for reader in readers:
                 reader.cancel()
     assert sorted(read) == [0, 1]
+
+
+async def test_a_read_waits_for_a_coordinator_that_assigns_a_recreated_topic_late(walrus: Broker, monkeypatch) -> None:
+    """Kafka computes at most one assignment a second, so it may report the deletion when the topic is already back."""
+    bootstrap = walrus.bootstrap_servers
+    handle_response = Reconciliation.handle_response
+    withheld = []
+
+    def handle_late(reconciliation, response):
+        withheld.append(response.assignment)
+        response.assignment = Assignment() if len(withheld) < 30 else next(filter(None, reversed(withheld)))
+        return handle_response(reconciliation, response)
+
+    await fill(bootstrap, "t", 0)
+    async with Consumer(bootstrap, "t", group="g", heartbeat_interval_ms=20) as consumer, Admin(bootstrap) as admin:
+        await until(lambda: not consumer._reader.is_rebalancing)
+        async with consumer._group._heartbeat_lock:
+            await admin.delete_topic("t")
+            await fill(bootstrap, "t", 2)
+            monkeypatch.setattr(Reconciliation, "handle_response", handle_late)
+
+        await until(lambda: len(withheld) >= 10)
+        assert [record.value async for record in consumer.read(until="end")] == [b"0", b"1"]
 
 
 async def test_the_successor_of_a_crashed_member_waits_for_its_partition(walrus: Broker) -> None:

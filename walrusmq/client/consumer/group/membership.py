@@ -302,6 +302,8 @@ class Group:
             if self._must_join.is_set() and member.generation >= 0:
                 continue
 
+            # The coordinator may have yet to assign a topic that was created again.
+            self._expects_change |= bool(self._find_outdated_partitions(reconciliation))
             if (
                 member.generation >= 0
                 and not reconciliation.missing()
