@@ -255,7 +255,7 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
         )
         raise SettingError(f"{reported}{meaning}, but must be {setting.type.allowed}") from None
 
-    if setting.name == "cluster.secret" and text != unquoted(text):
+    if setting.name in ("cluster.secret", "previous.cluster.secret") and text != unquoted(text):
         # Don't strip the secret: running nodes use the whole text, and would reject a node that uses less of it.
         logger.warning("%s and has quotes, spaces or a line ending around it. They count as a part of it", reported)
     return value

@@ -130,8 +130,10 @@ def test_data_in_a_folder_that_an_earlier_version_named_literally_is_still_found
     assert "literally named" in caplog.text
 
 
-def test_a_secret_stays_exact_with_a_warning_that_does_not_show_it(caplog):
-    assert Settings.load({}, {"WALRUS_CLUSTER_SECRET": "sesame" * 3 + "\r"}).cluster_secret.text.endswith("\r")
+@pytest.mark.parametrize("name", ["cluster_secret", "previous_cluster_secret"])
+def test_a_secret_stays_exact_with_a_warning_that_does_not_show_it(caplog, name):
+    variables = {"WALRUS_CLUSTER_SECRET": "barley" * 3, f"WALRUS_{name.upper()}": "sesame" * 3 + "\r"}
+    assert getattr(Settings.load({}, variables), name).text.endswith("\r")
     assert "line ending" in caplog.text
     assert "sesame" not in caplog.text
 
