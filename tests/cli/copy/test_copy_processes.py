@@ -100,27 +100,30 @@ def test_runs_that_overlap_or_are_killed_double_nothing_while_segments_move_and_
 
 
 def consumed_by(servers: str, group: str, topic: str, count: int) -> list[bytes]:
+    """It commits by hand: while librdkafka closes, it may store the offsets of markers behind unread records."""
     consumer = confluent_kafka.Consumer(
-        {"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest"}
+        {"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
     )
     consumer.subscribe([topic])
-    values = [consumer.poll(PROCESS_PATIENCE_S).value() for _ in range(count)]
+    records = [consumer.poll(PROCESS_PATIENCE_S) for _ in range(count)]
+
+    consumer.commit(records[-1], asynchronous=False)
     consumer.close()
-    return values
+    return [record.value() for record in records]
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("direction", ["from Kafka", "to Kafka"])
 def test_with_apache_kafka_a_group_goes_on_at_the_right_record_after_interruptions(
-    target: Broker, tmp_path: Path, direction: str
+    target: Broker, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, direction: str
 ) -> None:
     def arrived() -> int:
         with Admin(second) as admin:
             return sum(admin.find_offsets(topic).values()) if topic in admin.list_topics() else 0
 
     topic, group = f"copy-{uuid.uuid4()}", f"copy-{uuid.uuid4()}"
-    with running_kafka(tmp_path) as kafka:
+    with running_kafka(tmp_path_factory.mktemp("kafka")) as kafka:
         first, second = (kafka, target.bootstrap_servers)[:: 1 if direction == "from Kafka" else -1]
         with Admin(first) as admin:
             only_ours = {} if first == kafka else {"walrus.segment.entries": "50000"}
