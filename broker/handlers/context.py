@@ -134,7 +134,7 @@ class OwnRegistry(NamedTuple):
     """Serves a GET of a path as a given principal and host, and returns the status and the JSON body."""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Services:
     """The parts of the node that handlers use. Calling an `OnDemand` starts its part, but handlers can't stop any."""
 
@@ -194,7 +194,7 @@ class Services:
         return UNRESTRICTED if self.authorizer is None else self.authorizer.access(principal, host)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class Context:
     """What a handler gets besides the request. A connection reuses it while API version and client id stay the same."""
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_replicas
-from walrusmq.broker.metadata.differences import compare_capabilities
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics, catalogue
@@ -104,6 +103,8 @@ def _nodes_up(node: Services) -> dict[tuple[str, ...], float]:
 
 
 def _differences(node: Services) -> dict[tuple[str, ...], float]:
+    from walrusmq.broker.metadata.differences import compare_capabilities
+
     compared = compare_capabilities(node.image)
     return {(name,): int(len(set(by_node.values())) > 1) for name, by_node in compared.items()}
 
