@@ -64,10 +64,28 @@ def produce_with_kafka_python() -> None:
 
 
 def consume_with_kafka_python() -> None:
-    from kafka import KafkaConsumer
+    import kafka
 
-    for record in KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest"):
+    consumer = kafka.KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest")
+    if kafka.__version__ == "2.0.2":
+        send_fetches_under_lock(consumer)
+
+    for record in consumer:
         show(record.value)
+
+
+def send_fetches_under_lock(consumer) -> None:
+    """Close a race in kafka-python 2.0.2, which repeats records even on a single node.
+
+    If its heartbeat thread receives an answer while the next fetch is being planned, it fetches the same offset again.
+    """
+    send_fetches = consumer._fetcher.send_fetches
+
+    def send_locked():
+        with consumer._client._lock:
+            return send_fetches()
+
+    consumer._fetcher.send_fetches = send_locked
 
 
 async def produce_with_aiokafka() -> None:
