@@ -254,12 +254,14 @@ class Shards(Generic[S]):
         match effect:
             case Write():
                 self._write(effect, shard, ownership)
+
             case Reply():
                 to = effect.to
                 assert isinstance(to, Deferred), "a shard replies to what `waiting` returned"
                 if to in ownership.waiting:
                     answer_if_dropped = ownership.waiting.pop(to)
                     to.resolve(answer_if_dropped if self.log.may_be_deposed(shard.index) else effect.response)
+
             case Alarm(key, None):
                 self._alarms.forget(key)
                 self._paused_before_s.pop(key, None)
@@ -267,6 +269,7 @@ class Shards(Generic[S]):
                 self._alarms.arm(key, at_ms)
                 if key not in self._paused_before_s:
                     self._paused_before_s[key] = self._awake.paused_s()
+
             case Send():
                 self._send(effect, shard, ownership)
             case Work():
