@@ -52,7 +52,11 @@ install() {
   fi
   create_environment >&2
   echo "Installing WalrusMQ${1:+ and its extra \"$1\"} into $venv ..." >&2
-  (cd "$root" && "$venv/bin/python" -m pip install --quiet --disable-pip-version-check ${2:+--constraint "$2"} --editable ".${1:+[$1]}") \
-    </dev/null >&2 || fail "The installation failed. pip's message above says why."
+  (
+    cd "$root"
+    # The pins also cover the tools that build the package. Old versions of pip pass on the first variable, and new ones the second.
+    [ -z "${2:-}" ] || export PIP_CONSTRAINT="$2" PIP_BUILD_CONSTRAINT="$2"
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --editable ".${1:+[$1]}"
+  ) </dev/null >&2 || fail "The installation failed. pip's message above says why."
   printf '%s\n' "$wanted" >"$stamp"
 }

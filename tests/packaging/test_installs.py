@@ -115,7 +115,8 @@ def test_the_readme_starts_a_broker_and_installs_only_once(clone: Path, tmp_path
 def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source: Path, tmp_path: Path) -> None:
     clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
     (clone / ".venv").mkdir()
-    programs = Path(path_with(f'echo "$PWD $*" >> {tmp_path}/calls', clone / ".venv" / "bin"))
+    record_call = f'echo "$PWD $PIP_CONSTRAINT $PIP_BUILD_CONSTRAINT $*" >> {tmp_path}/calls'
+    programs = Path(path_with(record_call, clone / ".venv" / "bin"))
     for name in ("python", "walrusmq"):
         (programs / name).symlink_to("python3")
 
@@ -123,7 +124,7 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
         run(clone / "run-tests", "-k", "a or b", *more, cwd=tmp_path)
         calls = (tmp_path / "calls").read_text()
         (tmp_path / "calls").unlink()
-        assert ("--constraint tests/constraints.txt" in calls) == (".[test]" in calls)
+        assert ("tests/constraints.txt tests/constraints.txt" in calls) == (".[test]" in calls)
         return re.findall(rf"^{re.escape(str(clone))} .*(\.\[test]|pytest -m .*)$", calls, re.MULTILINE)
 
     short = "pytest -m not slow and not soak and not containers -k a or b"
