@@ -15,7 +15,7 @@ else
 fi
 tools=$scratch/tools
 mkdir "$tools"
-export WALRUSMQ_WINE=$tools/wine NODE_PATH=$tools/grafana/node_modules PATH=$tools/kubernetes/bin:$PATH:$tools/seaweedfs/bin:$tools/python/bin
+export WALRUSMQ_WINE=$tools/wine NODE_PATH=$tools/grafana/node_modules PATH=$tools/kubernetes/bin:$tools/python/bin:$PATH:$tools/seaweedfs/bin
 # After a failure, the background steps run to their end, so that each removes what it has started.
 trap 'wait; .ci/docker stop >/dev/null 2>&1 || true; rm -rf "$scratch"' EXIT
 
@@ -100,21 +100,30 @@ install_test_environment() {
   ./run-tests --version
 }
 
+# install_python VERSION   Puts that Python on the PATH, unless it is there already or can't be had.
+install_python() {
+  "python$1" -V >/dev/null 2>&1 && return
+  from_conda "$tools/python/$1" "python=$1" || return 0
+  mkdir -p "$tools/python/bin"
+  ln -s "$tools/python/$1/bin/python$1" "$tools/python/bin/"
+}
+
 # A test skips itself if its program is missing.
 install_conda_programs() {
   command -v weed >/dev/null || from_conda "$tools/seaweedfs" seaweedfs || true
-  # tests/client/consumer/test_loop_exits.py runs on each supported Python that it finds, so add the newest that can be had.
+  # tests/client/consumer/test_loop_exits.py runs on each Python that we claim.
   local version
-  for version in 3.15 3.14; do
-    if "python$version" -V >/dev/null 2>&1 || from_conda "$tools/python" "python=$version"; then break; fi
-  done
+  for version in $(sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml); do install_python "$version"; done
   from_conda "$tools/kubernetes" kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd coredns || true
 }
 
-# test_on_kubernetes [ARGUMENTS]   The status 77 means that no cluster can start on this machine.
+# test_on_kubernetes [ARGUMENTS]   If no cluster can start on this machine, it returns $no_kubernetes_status, by default 0.
 test_on_kubernetes() {
-  .ci/with-kubernetes "$PWD/.venv/bin/python" -m pytest -q -ra -n 0 --basetemp "$tools/pytest-kubernetes" "$@" \
-    tests/kubernetes/test_live_releases.py || [ $? -eq 77 ]
+  local status=0
+  .ci/with-kubernetes "$PWD/.venv/bin/python" -m pytest -ra -n 0 --basetemp "$tools/pytest-kubernetes" "$@" \
+    tests/kubernetes/test_live_releases.py || status=$?
+  [ "$status" -ne 77 ] || status=${no_kubernetes_status:-0}
+  return "$status"
 }
 
 python3 -c 'import ensurepip' 2>/dev/null || from_debian python3-venv python3-pip

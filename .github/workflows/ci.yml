@@ -9,7 +9,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { system: ubuntu-latest, command: .ci/run }
+          - system: ubuntu-latest
+            command: sudo -E env "PATH=$PATH" .ci/run
           - { system: macos-latest, command: ./run-tests }
           - system: windows-latest
             command: >-
@@ -25,5 +26,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+        if: runner.os == 'Linux'
       - run: ${{ matrix.command }}
         shell: bash

@@ -9,7 +9,7 @@ permissions:
 jobs:
   soak:
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 330
     steps:
       - uses: actions/checkout@v6
         with:
@@ -17,4 +17,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: .ci/soak
+      - uses: mamba-org/setup-micromamba@v2
+      # Root installs programs and creates network namespaces. Kubernetes is skipped, because these runners lack cgroup v1.
+      - run: sudo -E env "PATH=$PATH" .ci/soak --allow-skips

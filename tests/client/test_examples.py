@@ -14,6 +14,7 @@ from types import ModuleType
 from typing import Any
 
 import pytest
+from support.skips import skip_as_not_applicable
 
 import walrusmq.blocking
 import walrusmq.client
@@ -44,7 +45,7 @@ async def test_the_example_prints_what_it_says(
     example: doctest.DocTest, bootstrap: str, request: pytest.FixtureRequest
 ) -> None:
     if example.name.endswith("describe_segments") and "kafka" in request.node.name:
-        pytest.skip("Kafka has no such segments")
+        skip_as_not_applicable("Kafka has no such segments")
     module: ModuleType = importlib.import_module(example.globs["__name__"])
     public = {name: getattr(walrusmq.client, name) for name in walrusmq.client.MODULES}
     names = {**public, "asyncio": asyncio, **vars(module)}

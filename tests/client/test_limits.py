@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pytest
+from support.skips import skip_as_not_applicable
 
 from walrusmq import TopicPartition
 from walrusmq.blocking import Admin, Consumer, Producer
@@ -76,7 +77,7 @@ def test_the_producer_refuses_only_the_record_that_consumers_cannot_unpack(boots
 )
 def test_a_refused_member_is_told_the_limit(bootstrap, topic, arguments, limit, request):
     if "group" in arguments and request.node.callspec.params["bootstrap"] == "kafka":
-        pytest.skip("Kafka takes longer group ids")
+        skip_as_not_applicable("Kafka takes longer group ids")
 
     def read_and_commit():
         with Consumer(bootstrap, topic, **{"group": topic, "group_protocol": "classic", **arguments}) as consumer:
