@@ -224,7 +224,7 @@ def test_many_updates_of_a_few_keys_compact_to_a_small_log(start_broker: StartBr
     print(f"{end} updates are {len(found)} records in {size} bytes")
 
 
-@pytest.mark.soak
+@pytest.mark.alone
 @pytest.mark.timeout(1200)
 def test_ten_million_updates_of_a_thousand_keys_compact_to_a_small_log(start_broker: StartBroker) -> None:
     """Uses the default settings, except for the check intervals."""

@@ -78,7 +78,8 @@ def trials(request, workshop, tmp_path_factory) -> Iterator[dict[tuple[str, str]
         LocalCluster(nodes=3, **settings) as cluster,
         Admin(cluster.bootstrap_servers, request_timeout_ms=60_000) as admin,
     ):
-        bootstrap = cluster.bootstrap_servers if request.param == "directly" else cluster.brokers[0]._ask(gateway_of)
+        first = cluster.brokers[0]  # the programs in Go and JavaScript take a single address
+        bootstrap = first.bootstrap_servers if request.param == "directly" else first._ask(gateway_of)
         with ThreadPoolExecutor(len(KINDS)) as pool:
             yield {kind: pool.submit(trial, *kind) for kind in KINDS}
 
