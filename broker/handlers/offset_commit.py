@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
@@ -140,12 +141,12 @@ async def _commit_in_slices(request: OffsetCommitRequest, context: Context) -> O
         return await _reset_live(request.group_id, OffsetCommitResponse(topics=topics), accepted, context)
 
     if _admit(request, accepted, context):
-        await store(request.group_id, accepted, context)
+        await store(request.group_id, accepted, context, partial(_admit, request, context=context))
         _log_non_member_commit(request, accepted, context)
     return OffsetCommitResponse(topics=topics)
 
 
-def _admit(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> bool:
+def _admit(request: OffsetCommitRequest, accepted: Sequence[AcceptedOffset], context: Context) -> bool:
     """Return whether there are offsets to store. If the member is refused, they get its error."""
     if not accepted:
         return False
@@ -193,7 +194,7 @@ async def _reset_live(
                 raise error_for(code, f"the offsets in topic {topic.name} are refused")
 
     async def store_offsets() -> None:
-        await store(group_id, accepted, context)
+        await store(group_id, accepted, context, admit=lambda _: True)
         _audit_reset("reset the running group", group_id, accepted, context)
         check_parts()
 
@@ -262,16 +263,28 @@ def _check_each(
     return topics, accepted
 
 
-async def store(group_id: str, accepted: list[AcceptedOffset], context: Context, origin: Origin | None = None) -> None:
+async def store(
+    group_id: str,
+    accepted: list[AcceptedOffset],
+    context: Context,
+    admit: Callable[[Sequence[AcceptedOffset]], bool],
+    origin: Origin | None = None,
+) -> None:
     """Store the valid offsets. Many offsets go into several batches, each of which succeeds or fails.
 
-    The caller must have checked the member just now, without waiting in between.
+    ``admit`` checks the member, and fails the offsets if it is refused. The group may rebalance while a batch waits for
+    its turn, so it is called for each batch, right before the write.
     """
     under_way = []
     shard = context.node.groups().shards.find(group_id)
     resets = None if shard is None else shard.fences.begun.get(group_id)
 
     async for batch in context.slicer.each(batches(accepted, OFFSETS_PER_BATCH)):
+        if len(batch) > MAX_IMMEDIATE_OFFSETS:
+            await context.slicer.next()  # it takes a whole slice
+        if not admit(batch):
+            continue
+
         stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
         try:
             if context.node.groups().shard(group_id) is not shard:
@@ -304,7 +317,7 @@ def names_member(request: AnyCommit) -> bool:
     )
 
 
-def _check_member(request: OffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
+def _check_member(request: OffsetCommitRequest, accepted: Sequence[AcceptedOffset], context: Context) -> None:
     coordinator = context.node.groups()
     shard = coordinator.shard(request.group_id)
     fences = shard.fences

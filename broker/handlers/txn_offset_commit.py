@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.coordination.state_log import coordinator_error
 from walrusmq.broker.handlers.context import Context
@@ -43,9 +45,7 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
     except OldConnection:
         return CLOSE_CONNECTION
     except KafkaError as error:
-        code = recoverable_code(error, context) if context.api_version >= FIRST_VERSION_THAT_ADDS else error.code
-        first_version, older_code = OLDER_CODES.get(code, (0, code))
-        fail(accepted, code if context.api_version >= first_version else older_code)
+        _refuse(accepted, error, context)
 
     answered = [
         TxnOffsetCommitResponseTopic(
@@ -80,15 +80,30 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[AcceptedOffset
     except KafkaError as error:
         raise coordinator_error(error) from None
 
-    if not adds:
-        connected_ms = groups.shards.time_ms(context.connection.opened_at)
-        groups.shard(request.group_id).check_connection(request.producer_id, connected_ms)
+    def admit(offsets: Sequence[AcceptedOffset]) -> bool:
+        if not adds:
+            connected_ms = groups.shards.time_ms(context.connection.opened_at)
+            groups.shard(request.group_id).check_connection(request.producer_id, connected_ms)
 
-    _check_member(request, accepted, context)
-    await store(request.group_id, accepted, context, Origin(request.transactional_id, adds, ticket))
+        try:
+            _check_member(request, offsets, context)
+        except KafkaError as error:
+            _refuse(offsets, error, context)
+            return False
+        return True
+
+    if admit(accepted):
+        await store(request.group_id, accepted, context, admit, Origin(request.transactional_id, adds, ticket))
 
 
-def _check_member(request: TxnOffsetCommitRequest, accepted: list[AcceptedOffset], context: Context) -> None:
+def _refuse(offsets: Sequence[AcceptedOffset], error: KafkaError, context: Context) -> None:
+    """Put the error into the response, with a code that the request's version knows."""
+    code = recoverable_code(error, context) if context.api_version >= FIRST_VERSION_THAT_ADDS else error.code
+    first_version, older_code = OLDER_CODES.get(code, (0, code))
+    fail(offsets, code if context.api_version >= first_version else older_code)
+
+
+def _check_member(request: TxnOffsetCommitRequest, accepted: Sequence[AcceptedOffset], context: Context) -> None:
     """Check the group member, if the request names one. Unlike in OffsetCommit, naming one is optional."""
     generation = request.generation_id_or_member_epoch
     coordinator = context.node.groups()

@@ -20,11 +20,11 @@ from support.wire.group_members import (
     sync_request,
 )
 from support.wire.group_members import stable_member as static_member
+from support.wire.held_commits import hold_next_commit
 from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq import Acl
 from walrusmq.broker.groups import reset_fences
-from walrusmq.broker.handlers import offset_commit
 from walrusmq.client import Admin
 from walrusmq.client.offsets.committed import decode_assignment
 from walrusmq.protocol.errors import ErrorCode
@@ -198,27 +198,7 @@ async def test_a_member_that_keeps_its_id_is_told_to_drop_it_when_it_joins(tmp_p
 async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it(tmp_path, monkeypatch) -> None:
     async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
         member = await static_member(wire, "g")
-        checked, may_go_on, each = asyncio.Event(), asyncio.Event(), type(node.services.slicer).each
-        batches = offset_commit.batches
-        monkeypatch.setattr(offset_commit, "MAX_IMMEDIATE_OFFSETS", 0)  # only a large commit waits after its check
-
-        class Held(list):
-            pass
-
-        async def held(items):
-            checked.set()
-            await may_go_on.wait()
-            for item in items:
-                yield item
-
-        monkeypatch.setattr(
-            offset_commit, "batches", lambda *given: (list if checked.is_set() else Held)(batches(*given))
-        )
-        monkeypatch.setattr(
-            type(node.services.slicer),
-            "each",
-            lambda own, items: held(items) if type(items) is Held else each(own, items),
-        )
+        checked, may_go_on = hold_next_commit(monkeypatch)
         late = asyncio.ensure_future(commit(wire, "g", 9, **named(member)))
         await checked.wait()
         assert await reset(operator, 2) == (0, "")

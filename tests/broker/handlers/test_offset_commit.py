@@ -7,9 +7,19 @@ from pathlib import Path
 
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
-from support.wire.group_members import commit, committed, loaded, make_coordinator
+from support.wire.group_members import commit, commit_request, committed, loaded, make_coordinator, stable_member
+from support.wire.held_commits import hold_next_commit
+from support.wire.wire_transactions import Route, WireProducer
 
+from walrusmq.broker.handlers.offset_commit import OFFSETS_PER_BATCH
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from walrusmq.protocol.messages.offset_commit import OffsetCommitRequestPartition
+from walrusmq.protocol.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
 
 LIMIT = 10
 
@@ -86,3 +96,47 @@ async def test_a_shutdown_lets_a_commit_finish_that_waits_for_its_sync(tmp_path,
         syncs.request(*sync)
         await finishing
         assert await answer == 0
+
+
+async def plain_commit(node, partitions, **member):
+    request = commit_request("g", 9, **member)
+    request.topics[0].partitions = [
+        OffsetCommitRequestPartition(partition_index=each, committed_offset=9) for each in partitions
+    ]
+    return request, 9
+
+
+async def transactional_commit(node, partitions, **member):
+    producer = await WireProducer(Route([node]), adds=True).init()
+    parts = [TxnOffsetCommitRequestPartition(partition_index=each, committed_offset=9) for each in partitions]
+    request = TxnOffsetCommitRequest(
+        transactional_id=producer.transactional_id,
+        producer_id=producer.id,
+        producer_epoch=producer.epoch,
+        group_id="g",
+        topics=[TxnOffsetCommitRequestTopic(name="t", partitions=parts)],
+        **member,
+    )
+    return request, 5
+
+
+@pytest.mark.parametrize("build_commit", [plain_commit, transactional_commit])
+async def test_a_member_that_is_removed_during_a_large_commit_stores_no_more_of_it(tmp_path, monkeypatch, build_commit):
+    last = OFFSETS_PER_BATCH
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
+        await make_coordinator(wire)
+        await create_topic(wire, "t", last + 1)
+        member = await stable_member(wire, "g")
+        named = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
+        request, version = await build_commit(node, range(last + 1), **named)
+
+        is_waiting, may_go_on = hold_next_commit(monkeypatch)
+        committing = asyncio.ensure_future(wire.ask(request, version))
+        await is_waiting.wait()
+        await other.ask(LeaveGroupRequest(group_id="g", members=[MemberIdentity(member_id=member.member_id)]), 5)
+        assert await commit(other, "g", 2, partition=last) == 0
+        may_go_on.set()
+
+        codes = [part.error_code for part in (await committing).topics[0].partitions]
+        assert codes == [0] * last + [ErrorCode.UNKNOWN_MEMBER_ID]
+        assert await committed(wire, "g", partition=last) == (2, "")
