@@ -36,7 +36,9 @@ export function adminCalls(client, topic, group) {
     fetchTopicMetadata: async () => {
       const { topics } = await admin.fetchTopicMetadata({ topics: [topic] })
       const [{ leader, replicas }] = topics[0].partitions
-      require(replicas.length === 1 && replicas[0] === leader, 'a leader that is the only replica')
+      const { brokers } = await admin.describeCluster()
+      const wanted = brokers.length < 3 ? 1 : 3
+      require(replicas.length === wanted && replicas.includes(leader), `a leader among ${wanted} replicas`)
     },
     fetchTopicOffsets: async () => require((await client.offsets(topic)).high === 20, '20 as the end'),
     describeConfigs: async () => {
