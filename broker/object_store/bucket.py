@@ -63,6 +63,10 @@ class StoreError(KafkaStorageError):
     """The object store is slow, full or unreachable, or refuses a request. A write may have taken effect."""
 
 
+class BucketMissing(StoreError):
+    """There is no such bucket. That says nothing about its objects, since the endpoint may be wrong."""
+
+
 class ObjectMissing(StoreError):
     """There is no such object."""
 
@@ -276,7 +280,7 @@ class _Obstore:
             raise StoreError(f"{self._url} doesn't answer in time") from None
         except FileNotFoundError as error:
             if re.search(NO_BUCKET, str(error)):
-                raise StoreError(f"the bucket of {self._url} doesn't exist") from None
+                raise BucketMissing(f"the bucket of {self._url} doesn't exist") from None
             raise ObjectMissing(f"{self._url}/{key} doesn't exist") from None
         except Exception as error:  # obstore raises its own errors, and several of Python's
             raise _kind_of(error)(without_secrets(str(error), self._secrets)) from None

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RecordTails, SetHolders
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, StoreError
+from walrusmq.broker.object_store.bucket import Bucket, BucketMissing, ObjectMissing, Refused, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
@@ -253,7 +253,12 @@ class Claim:
 
     async def _check_owner(self) -> None:
         wanted = self._image.store.owner
-        if (owner := await self._owner()) is None:
+        try:
+            owner = await self._owner()
+        except BucketMissing:
+            owner = None  # some stores, such as SeaweedFS, create a bucket at the first write
+
+        if owner is None:
             await self._bucket.create(OWNER, f"{wanted}\n".encode())
             owner = await self._owner() or wanted  # an archived object exists, but can't be read
 

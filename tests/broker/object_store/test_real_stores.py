@@ -30,6 +30,7 @@ pytestmark = pytest.mark.slow
 
 LOCAL_BYTES = 12 << 20
 RECORD_BYTES = 1 << 18
+NEW_BUCKET = {"remote.storage.url": "s3://new/cluster"}
 NEEDS_WEED = pytest.mark.skipif(shutil.which("weed") is None, reason="needs SeaweedFS")
 NEEDS_AZURITE = pytest.mark.skipif(shutil.which("azurite-blob") is None, reason="needs `npm install -g azurite`")
 AZURITE = pytest.param("azurite", marks=[NEEDS_AZURITE, pytest.mark.soak])
@@ -116,6 +117,21 @@ def test_a_topic_ten_times_the_local_limit_is_read_back_exactly_with_flat_memory
     assert 0 < broker.metric("walrus_store_cache_bytes") <= LOCAL_BYTES
     assert max(memory_mb) - max(memory_mb[:4]) < 5 * LOCAL_BYTES >> 20, memory_mb
     assert "ERROR" not in broker.log_text().upper()
+
+
+@NEEDS_WEED
+async def test_a_store_that_creates_its_bucket_at_the_first_write_gets_that_write(tmp_path: Path) -> None:
+    with seaweed_server(tmp_path) as port:
+        async with running_node(tmp_path / "data", **s3_settings(port) | NEW_BUCKET) as node:
+            await until(lambda: node.image.store.folder, 2 * PROCESS_PATIENCE_S)  # its first write takes 15 s
+
+
+async def test_a_missing_bucket_is_reported_if_the_store_does_not_create_it(tmp_path: Path) -> None:
+    with moto_server(tmp_path) as port:
+        async with running_node(tmp_path / "data", **s3_settings(port) | NEW_BUCKET) as node:
+            await until(lambda: warnings(node))
+            assert "the bucket of s3://new/cluster doesn't exist" in warnings(node)
+            assert not node.image.store.folder
 
 
 async def test_a_refused_key_is_explained_and_never_shown(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
