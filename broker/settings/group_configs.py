@@ -18,6 +18,7 @@ SESSION_TIMEOUT = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL = "consumer.heartbeat.interval.ms"
 _NO_EFFECT = "One of Kafka's group configs. It has no effect here."
 _DURATION = r"[Pp](?=.)(?:[0-9]+[Dd])?(?:[Tt](?=.)(?:[0-9]+[Hh])?(?:[0-9]+[Mm])?(?:[0-9]+(?:[.,][0-9]{0,9})?[Ss])?)?"
+"""Narrower than what `parse_iso_duration_ms` reads: as in Kafka, only the seconds may have a fraction."""
 
 
 class GroupConfig(NamedTuple):
