@@ -13,6 +13,7 @@ from walrusmq.testing import WalrusMQContainer
 
 QUIET_CEILING_MB = 64
 BUSY_CEILING_MB = 128
+READINGS = 60
 
 
 def memory_mb(node: WalrusMQContainer, field: str = "VmHWM") -> float:
@@ -39,19 +40,20 @@ def test_a_backlog_of_a_gigabyte_in_a_thousand_partitions_is_written_and_read_in
         assert memory_mb(kafka) < BUSY_CEILING_MB
 
 
-@pytest.mark.repetition
+@pytest.mark.soak
 @pytest.mark.timeout(4000)
-def test_memory_stays_flat_for_an_hour_when_idle_and_at_one_record_per_second(image: str) -> None:
+@pytest.mark.parametrize("duration_s", [120, pytest.param(3600, marks=pytest.mark.repetition)])
+def test_memory_stays_flat_when_idle_and_at_one_record_per_second(image: str, duration_s: int) -> None:
     with (
         WalrusMQContainer(image) as idle,
         WalrusMQContainer(image) as used,
         CheckedTraffic(used.get_bootstrap_server(), "trickle", records_per_s=1),
     ):
-        minutes = []
-        for _ in range(60):
-            time.sleep(60)
-            minutes.append([memory_mb(node, "VmRSS") for node in (idle, used)])
-            print(minutes[-1])
+        readings = []
+        for _ in range(READINGS):
+            time.sleep(duration_s / READINGS)
+            readings.append([memory_mb(node, "VmRSS") for node in (idle, used)])
+            print(readings[-1])
         assert max(memory_mb(idle), memory_mb(used)) < QUIET_CEILING_MB
-    for samples in zip(*minutes, strict=True):
+    for samples in zip(*readings, strict=True):
         assert fmean(samples[-10:]) < fmean(samples[10:20]) + 1

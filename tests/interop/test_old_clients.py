@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +9,7 @@ from pathlib import Path
 import pytest
 from support.clients.confluent import consume
 from support.clients.samples import Received, Sample
+from support.external.pythons import find_python
 from support.processes.broker_process import BrokerProcess
 from uv import find_uv_bin
 
@@ -83,17 +82,6 @@ print(*admin.list_topics(timeout=20).topics)
 """
 
 
-def working_python(*versions: str) -> str | None:
-    """An interpreter of one of ``versions``, on the path or among pyenv's."""
-    pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv")) / "versions"
-    for version in versions:
-        candidates = [shutil.which(f"python{version}"), *map(str, sorted(pyenv.glob(f"{version}.*/bin/python")))]
-        for candidate in filter(None, candidates):
-            if subprocess.run([candidate, "-c", "import venv"], capture_output=True, check=False).returncode == 0:
-                return candidate
-    return None
-
-
 def old_environment(folder: Path, python: str, requirement: str) -> str:
     """The interpreter of a new environment with ``requirement``; skips where that can't be installed."""
     subprocess.run([python, "-m", "venv", "--without-pip", str(folder)], check=True, timeout=INSTALL_TIMEOUT_S)
@@ -127,9 +115,7 @@ def test_kafka_python_from_2020(broker: BrokerProcess, topic: str, tmp_path: Pat
 @pytest.mark.usefixtures("rolls_over")
 @pytest.mark.soak
 def test_librdkafka_from_2021(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
-    python = working_python("3.9", "3.8")
-    if python is None:
-        pytest.skip("confluent-kafka 1.6 has builds for Python 3.9 and older only, and none is here")
+    python = find_python("3.9")  # the newest for which confluent-kafka 1.6 was built
     interpreter = old_environment(tmp_path / "venv", python, "confluent-kafka==1.6.1")
     check_client(interpreter, LIBRDKAFKA, broker, topic)
 

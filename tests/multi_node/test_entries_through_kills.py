@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 from confluent_kafka.admin import NewTopic
 from support.clients.confluent import delivered_offset
 from support.clients.steady_producer import MAX_UNACKNOWLEDGED, PERSISTENT
-from support.processes.clusters import ClusterOfProcesses, cluster
+from support.processes.clusters import ClusterOfProcesses, cluster, victim_counts
 from support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -110,8 +110,8 @@ def read_exactly(bootstrap: str, partition: int, count: int) -> list[tuple[int, 
     return found
 
 
-def kill_and_start(nodes: ClusterOfProcesses, chance: random.Random) -> None:
-    victims = chance.sample(sorted(nodes.nodes), chance.choice([1, 1, 1, 2, 3]))
+def kill_and_start(nodes: ClusterOfProcesses, count: int, chance: random.Random) -> None:
+    victims = chance.sample(sorted(nodes.nodes), count)
     for victim in victims:
         nodes.nodes[victim].kill()
     time.sleep(chance.uniform(0, 1.5))
@@ -135,8 +135,8 @@ def run(tmp_path: Path, rounds: int, copies: int, seed: int) -> None:
         writer.start()
         reader.start()
         try:
-            for _ in range(rounds):
-                kill_and_start(nodes, chance)
+            for count in victim_counts(rounds, chance):
+                kill_and_start(nodes, count, chance)
                 enough = writer.acknowledged + PARTITIONS * SEGMENT_ENTRIES
                 eventually(lambda enough=enough: writer.acknowledged >= enough)  # type: ignore[misc]
             writer.is_over.set()

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
-from support.processes.clusters import ClusterOfProcesses, cluster
+from support.processes.clusters import ClusterOfProcesses, cluster, victim_counts
 from support.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -76,8 +76,8 @@ def run(tmp_path: Path, rounds: int, seed: int) -> None:
         changes = Changes(nodes, seed)
         changes.start()
         try:
-            for _ in range(rounds):
-                victims = chance.sample(sorted(nodes.nodes), chance.choice([1, 1, 1, 2, 3]))
+            for count in victim_counts(rounds, chance):
+                victims = chance.sample(sorted(nodes.nodes), count)
                 for victim in victims:
                     nodes.nodes[victim].kill()
                 time.sleep(chance.uniform(0, 2.5))

@@ -30,6 +30,8 @@ from walrusmq.client import Admin, ClientError, Consumer, Producer
 
 WORKERS = 20
 JOBS = {"fine": 80, "flaky": 10, "invalid": 6, "poison": 3, "forgotten": 1}
+VICTIMS = ["leader", "coordinator", "two", "any"]
+"""The first rounds kill these in turn. Later rounds choose among them."""
 DEAD_LETTERS = "dlq.jobs"
 PATIENCE_S = 150
 SETTINGS = {"group.share.min.record.lock.duration.ms": 1000, "max.segment.entries": 200, "monitor.check.ms": 200}
@@ -108,7 +110,12 @@ class Run:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    ("seed", "rounds"), [(0, 1), *(pytest.param(n, 12, marks=pytest.mark.repetition) for n in range(1, 9))]
+    ("seed", "rounds"),
+    [
+        (0, 1),
+        pytest.param(0, len(VICTIMS), marks=pytest.mark.alone),
+        *(pytest.param(seed, 12, marks=pytest.mark.repetition) for seed in range(1, 9)),
+    ],
 )
 async def test_each_record_is_finished_and_held_by_one_worker_at_a_time(seed: int, rounds: int, tmp_path: Path) -> None:
     with cluster(tmp_path, 3, settings=SETTINGS) as nodes:
@@ -125,7 +132,7 @@ async def test_each_record_is_finished_and_held_by_one_worker_at_a_time(seed: in
                 async with asyncio.timeout(PATIENCE_S):
                     while len((await admin.describe_group(GROUP)).members) < WORKERS:  # noqa: ASYNC110
                         await asyncio.sleep(0.1)
-                for whom in ["leader", *run.chance.choices(["leader", "coordinator", "any", "two"], k=rounds - 1)]:
+                for whom in [*VICTIMS, *run.chance.choices(VICTIMS, k=rounds)][:rounds]:
                     await run.kill_workers(producer)
                     await run.kill_nodes(admin, producer, whom)
                 await run.drained(admin)

@@ -13,10 +13,8 @@ FILLING_WEEKS = 3
 ALLOWED_GROWTH = 1.1
 
 
-@pytest.mark.parametrize(
-    ("weeks", "restarts"),
-    [(12, True), pytest.param(52, True, marks=pytest.mark.repetition), pytest.param(52, False, marks=pytest.mark.soak)],
-)
+@pytest.mark.parametrize("restarts", [True, pytest.param(False, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("weeks", [12, pytest.param(52, marks=pytest.mark.repetition)])
 def test_nothing_grows_once_the_stored_data_has_stopped_growing(process, weeks, restarts):  # noqa: F811
     usage = process.submit(live, weeks, restarts=restarts).result()[FILLING_WEEKS:]
     # Merges make the counts rise and fall. So compare the last third's lowest with the first third's highest.

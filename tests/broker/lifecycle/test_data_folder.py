@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from contextlib import suppress
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.data_folder import (
     DataFolder,
@@ -217,11 +219,18 @@ def test_a_path_that_is_a_file_gives_a_clear_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.posix("a folder has no mode there")
-@pytest.mark.skipif(os.name == "posix" and os.geteuid() == 0, reason="root may write anywhere")
 def test_a_read_only_folder_gives_a_clear_error(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "walrusmq", "serve", "--data-dir", str(tmp_path), "--listen", "127.0.0.1:0"]
+    if os.geteuid() == 0:
+        setpriv = shutil.which("setpriv") or pytest.skip("needs setpriv, because root may write anywhere")
+        command = [setpriv, "--bounding-set=-dac_override", "--inh-caps=-dac_override", *command]
     tmp_path.chmod(0o500)
-    with pytest.raises(DataFolderError, match="Permission denied"):
-        opened(tmp_path)
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+
+    assert done.returncode == 1
+    assert "Permission denied" in done.stderr
+    assert "Traceback" not in done.stderr
 
 
 @pytest.mark.posix("it asks pwd for the name")

@@ -2,13 +2,12 @@
 
 import contextlib
 import os
-import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from support.clients import loop_programs
+from support.external.pythons import find_python
 
 from walrusmq import Consumer, TopicPartition, blocking
 from walrusmq.client.consumer import loop_exits
@@ -16,22 +15,11 @@ from walrusmq.client.consumer import loop_exits
 ROOT = Path(__file__).parents[3]
 
 
-def installed_python(version):
-    """Search the PATH and pyenv's folder. A shim of pyenv may be on the PATH and yet refuse to run."""
-    if version == "{}.{}".format(*sys.version_info):
-        return sys.executable
-    pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
-    for python in (*pyenv.glob(f"versions/{version}.*/bin/python"), shutil.which(f"python{version}")):
-        if python and subprocess.run([python, "-V"], check=False, capture_output=True).returncode == 0:
-            return python
-    return pytest.skip(f"Python {version} isn't installed")
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.repetition)])
+@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("version", ["{}.{}".format(*each) for each in loop_exits.TESTED_VERSIONS])
 def test_each_way_to_leave_a_loop_is_judged_correctly(version, step):
-    command = [installed_python(version), "-BP", loop_programs.__file__, str(step)]
+    command = [find_python(version), "-BP", loop_programs.__file__, str(step)]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(command, env=environment, check=False, capture_output=True, text=True)
     assert "programs were judged correctly" in done.stdout, done.stderr

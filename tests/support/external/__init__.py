@@ -1,5 +1,6 @@
 """Other people's programs, and stand-ins for them.
 
-Real ones: `apache_kafka`, `kafka_tools` (with `tool_session`), `prometheus`, `browser`, and Docker (`containers` and
-`isolation`). Stand-ins: `foreign_broker`, `planned_registry`, and the object stores in `buckets`.
+Real ones: `apache_kafka`, `kafka_tools` (with `tool_session`), `prometheus`, `browser`, `pythons`, and Docker
+(`containers` and `isolation`).
+Stand-ins: `foreign_broker`, `planned_registry`, and the object stores in `buckets`.
 """

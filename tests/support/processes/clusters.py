@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -112,3 +113,8 @@ def cluster(
         yield processes
     finally:
         processes.stop()
+
+
+def victim_counts(rounds: int, chance: random.Random) -> list[int]:
+    """How many of three nodes to kill in each round. Even three rounds kill a minority, a majority and all."""
+    return [1, 2, 3, *chance.choices([1, 1, 1, 2, 3], k=rounds - 3)]
