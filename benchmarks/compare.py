@@ -122,7 +122,7 @@ class Comparison:
         def idle(index: int) -> Round:
             return [{"broker_core_percent": idle_cluster_percent(idle_s)}]
 
-        self.rows("three idle nodes", ["broker_core_percent"], idle, 1)
+        self.rows("three idle nodes", ["broker_core_percent"], idle, self._options.runs)
         self.rows("a leader is killed", ["ack_pause_ms"], _killed_leader, self._options.runs)
 
     def _warm_up(self, kafka: Target, loads: Sequence[Load]) -> float:
