@@ -10,6 +10,7 @@ import importlib
 import inspect
 import io
 import pkgutil
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -20,7 +21,7 @@ import walrusmq.blocking
 import walrusmq.client
 
 MODULES = [walrusmq.blocking] + [
-    importlib.import_module(f"walrusmq.client.{each.name}") for each in pkgutil.iter_modules(walrusmq.client.__path__)
+    importlib.import_module(each.name) for each in pkgutil.walk_packages(walrusmq.client.__path__, "walrusmq.client.")
 ]
 
 
@@ -52,6 +53,12 @@ async def test_the_example_prints_what_it_says(
     for each in example.examples:
         printed = await run(each.source.replace("localhost:9092", bootstrap), names)
         assert doctest.OutputChecker().check_output(each.want, printed, doctest.ELLIPSIS), printed
+
+
+def test_no_example_in_the_sources_is_left_out() -> None:
+    files = [Path(walrusmq.blocking.__file__), *Path(walrusmq.client.__file__).parent.rglob("*.py")]
+    written = sum(path.read_text("utf-8").count(">>> ") for path in files)
+    assert sum(len(each.examples) for each in examples()) == written
 
 
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer", "Record", "ShareConsumer", "TopicPartition"])

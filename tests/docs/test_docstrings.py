@@ -1,0 +1,14 @@
+"""The examples in docstrings print what they say. ``client/test_examples.py`` runs those that need a broker."""
+
+import doctest
+import importlib
+
+import pytest
+
+
+@pytest.mark.posix("the examples quote for its shells")
+@pytest.mark.parametrize("module", ["cli.copy.marks", "cli.kafka_tools.java", "runtime.text.shell_commands"])
+def test_the_examples_print_what_they_say(module):
+    results = doctest.testmod(importlib.import_module(f"walrusmq.{module}"), verbose=False)
+    assert results.attempted
+    assert not results.failed
