@@ -3,8 +3,8 @@
 Each node gets a fraction of a core, as under a container's limit, so that one machine can overload them. Each record is
 a request of its own. Otherwise batches would grow with the load, and hide a loss of capacity.
 
-The benchmark fails if the rate falls below 0.8 of the best, a follower is dropped, a record fails, or the latency stays
-high once the backlog is gone. It works on Linux.
+The benchmark fails if the rate falls below 0.8 of the best (or of the offered rate, if that is lower), a follower is
+dropped, a record fails, or the latency stays high once the backlog is gone. It works on Linux.
 """
 
 from __future__ import annotations
@@ -201,7 +201,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             f"| {row.factor} times | {row.rate:,.0f} | {row.rate / best_rate:.2f} | {row.backlog_s:.1f} "
             f"| {row.dropped_followers} | {row.failed_records} | {row.latency_after_s * 1000:.1f} |\n"
         )
-        has_failed |= row.rate < MIN_FRACTION_OF_BEST * best_rate
+        has_failed |= row.rate < MIN_FRACTION_OF_BEST * min(best_rate, row.factor * capacity)
         has_failed |= row.dropped_followers + row.failed_records > 0
         has_failed |= row.latency_after_s > 2 * latency_s + TICK_S
 
