@@ -177,7 +177,11 @@ class Startup:
         await prepared.make_formatted_users(settings, proposer)
         await logins.make_first_user(settings, image, proposer)
         await listed_users.set_listed(settings, image, proposer, self._files)
-        await prepared.make_listed_topics(settings, image, proposer)
+
+        if settings.listed_topics:
+            from walrusmq.kafka_images.provisioning.listed_topics import make_listed_topics
+
+            await make_listed_topics(settings, image, proposer)
 
     def _new_log(self, *, is_copy: bool) -> MetadataLog:
         assert self._cluster.internal_address is not None, "the internal listener starts first"

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
-from walrusmq.broker.handlers.cluster_view.replica_counts import count_and_survey
-from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
+from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas, count_and_survey
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import (
     CLUSTER,
@@ -105,10 +104,10 @@ async def _with_details(
 
 async def _add_replicas(response: DescribeClusterResponse, context: Context) -> None:
     node = context.node
-    counts = await node.shared_work.outcome(
+    counts, survey = await node.shared_work.outcome(
         ReplicaDetails, lambda: node.slicer.run(count_and_survey(node.image, node.led.log_config))
     )
-    await add_replicas(response, counts, node, context.access)
+    await add_replicas(response, counts, survey, node, context.access)
 
 
 def _build_response(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:

@@ -22,11 +22,12 @@ EXTRAS = {CODECS_EXTRA: ("cramjam",), SCHEMAS_EXTRA: ("avro", "jsonschema", "goo
 
 def profile_of(settings: Settings) -> NodeProfile:
     """Describe the settings that the node was started with."""
+    protections = list(_protections(settings))
     return NodeProfile(
         settings=[_stated_value(name, settings) for name in CLUSTER_SETTINGS if settings.is_stated(name)],
         capabilities=list(_capabilities(settings)),
-        protections=[name for name, is_on in _protections(settings) if is_on],
-        absent_protections=absent_protections(settings),
+        protections=[name for name, is_on in protections if is_on],
+        absent_protections=[name for name, is_on in protections if not is_on],
     )
 
 

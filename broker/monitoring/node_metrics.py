@@ -30,14 +30,13 @@ if TYPE_CHECKING:
     from walrusmq.runtime.timing.time_slicer import Steps
     from walrusmq.segments.store import SegmentStore
 
+API_NAMES = {key: API_BY_KEY[key].name for key in HANDLER_MODULES}
+ERROR_NAMES = {int(code): code.name for code in ErrorCode}
+
 
 def new_metrics() -> Metrics:
     """The counters of a node, all at zero."""
-    return Metrics(
-        walrusmq.__version__,
-        {key: API_BY_KEY[key].name for key in HANDLER_MODULES},
-        {int(code): code.name for code in ErrorCode},
-    )
+    return Metrics(walrusmq.__version__, API_NAMES, ERROR_NAMES)
 
 
 def provide_node_metrics(

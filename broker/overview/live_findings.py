@@ -7,11 +7,12 @@ from collections.abc import Sequence
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.diagnosis.diagnosis import Diagnosis
-from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts, count_and_survey
-from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
+from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts
+from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas, count_and_survey
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.overview.health import Health
+from walrusmq.broker.placement.survey import Survey
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem, worst_first
@@ -49,6 +50,7 @@ class LiveFindings:
         self._next_description_s = 0.0
 
         self._counts = ReplicaCounts()
+        self._survey = Survey()
         self._counted_states: object = None
         self._counted_index = -1
         self._next_count_s = 0.0
@@ -93,7 +95,7 @@ class LiveFindings:
 
         await self._describe_nodes()
         await self._count_replicas()
-        await add_replicas(self.cluster, self._counts, self._node, self._access)
+        await add_replicas(self.cluster, self._counts, self._survey, self._node, self._access)
         self.health.update(self.cluster, self._activity.silent, self._node.clock.monotonic())
 
     async def stop(self) -> None:
@@ -138,5 +140,5 @@ class LiveFindings:
 
         self._counted_states = states
         self._counted_index = image.applied_index
-        self._counts = await node.slicer.run(count_and_survey(image, node.led.log_config))
+        self._counts, self._survey = await node.slicer.run(count_and_survey(image, node.led.log_config))
         self._next_count_s = began_s + (node.clock.monotonic() - began_s) / COUNTING_FRACTION

@@ -285,6 +285,9 @@ def _lead(settings: Settings, name: str, other: str) -> int:
 def _parse_named_addresses(settings: Settings, setting: str) -> dict[str, Address]:
     """The addresses in a list by name, without those for Kafka's controllers."""
     entries: tuple[NamedAddress, ...] = settings.value(setting) or ()
+    if not entries:
+        return {}
+
     for_controllers = re.findall(r"[\w-]+", settings.without_effect.get("controller.listener.names", "").upper())
     named: dict[str, Address] = {}
     for name, address in entries:
@@ -307,10 +310,13 @@ def _find_advertised_addresses(settings: Settings, protocols: dict[str, str]) ->
     for name in advertised.keys() - protocols.keys():
         raise SettingError(f"{_quote_setting(settings, 'advertised.listeners')}, but listeners has no {name}")
 
+    if settings.advertised_listener is None:
+        return advertised
+
     main = next(iter(protocols))
     lead = _lead(settings, "advertised.listener", "advertised.listeners")
     wins = lead > 0 or (lead == 0 and list(protocols.values()) == [PLAINTEXT])
-    if settings.advertised_listener is not None and (wins or main not in advertised):
+    if wins or main not in advertised:
         advertised[main] = settings.advertised_listener
     return advertised
 

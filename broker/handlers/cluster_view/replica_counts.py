@@ -16,7 +16,6 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicIm
 from walrusmq.broker.metadata.members import USUAL_REPLICAS, min_insync, possible_replicas
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from walrusmq.broker.placement.survey import Survey, survey
 from walrusmq.broker.replication.failover_end import is_enough, members_of
 from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
@@ -152,15 +151,6 @@ class ReplicaCounts:
     """For the users' topics: an explicit replication factor, or else ``min.insync.replicas``, if above 1."""
     held_segments: Counter[int] = field(default_factory=Counter)
     """How many segments each node has a replica of: open segments, and sealed ones that aren't empty."""
-    placement: Survey = field(default_factory=Survey)
-    """Only `count_and_survey` fills this in."""
-
-
-def count_and_survey(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCounts]:
-    """Like `count_replicas`, with a second pass that judges where the replicas are."""
-    counts = yield from count_replicas(image, config_of)
-    counts.placement = yield from survey(image, config_of)
-    return counts
 
 
 def count_replicas(image: ClusterImage, config_of: ConfigOf) -> Steps[ReplicaCounts]:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from walrusmq.broker.handlers.cluster_view.replica_counts import ReplicaCounts
+from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, ReplicaCounts, count_replicas
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.placement.layout import layout_of
+from walrusmq.broker.placement.survey import Survey
+from walrusmq.broker.placement.survey import survey as survey_placement
 from walrusmq.broker.placement.voters import racks_to_grow
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.protocol.messages.describe_cluster import (
@@ -16,13 +19,21 @@ from walrusmq.protocol.messages.describe_cluster import (
     SomeTopics,
     UnevenShare,
 )
+from walrusmq.runtime.timing.time_slicer import Steps
 
 MAX_NAMED_TOPICS = 5
 """The limit on topics in each list of `ReplicaDetails`."""
 
 
+def count_and_survey(image: ClusterImage, config_of: ConfigOf) -> Steps[tuple[ReplicaCounts, Survey]]:
+    """Count the replicas, and judge where they are."""
+    counts = yield from count_replicas(image, config_of)
+    survey = yield from survey_placement(image, config_of)
+    return counts, survey
+
+
 async def add_replicas(
-    response: DescribeClusterResponse, counts: ReplicaCounts, node: Services, access: Access
+    response: DescribeClusterResponse, counts: ReplicaCounts, survey: Survey, node: Services, access: Access
 ) -> None:
     """Add the counts to a response that has its ``details``. It names only topics that the user may describe."""
 
@@ -37,7 +48,6 @@ async def add_replicas(
         topics = node.slicer.each(counts.asked_replicas.items())
         return await counted([name async for name, asked in topics if asked > node_count])
 
-    survey = counts.placement
     for details in response.details:
         details.copies = counts.held_segments[details.node_id]
         details.segments_written = survey.written[details.node_id]

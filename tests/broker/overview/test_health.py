@@ -10,6 +10,7 @@ from support.metadata.made_up_images import image_with
 from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas
 from walrusmq.broker.overview.health import FAILOVER_S, Health
+from walrusmq.broker.placement.survey import Survey
 from walrusmq.broker.security.authorizer import UNRESTRICTED
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
@@ -28,7 +29,11 @@ async def problems_at(times_s, health, image, *, silent=(), controller=2):
     for now_s in times_s:
         counts = run_to_end(count_replicas(health.reachable(), lambda _: LogConfig()))
         await add_replicas(
-            cluster, counts, SimpleNamespace(image=image, slicer=TimeSlicer(), settings=Settings()), UNRESTRICTED
+            cluster,
+            counts,
+            Survey(),
+            SimpleNamespace(image=image, slicer=TimeSlicer(), settings=Settings()),
+            UNRESTRICTED,
         )
         health.update(cluster, silent, now_s)
 

@@ -10,7 +10,7 @@ import socket
 import sys
 import termios
 import time
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from struct import Struct
 
@@ -137,7 +137,7 @@ class Linux(Posix):
 
     def memory_limit_bytes(self) -> int | None:
         limits = []
-        for path in _list_memory_limit_files():
+        for path in _list_memory_limit_files(OWN_CGROUPS_FILE, CGROUPS_FOLDER):
             with contextlib.suppress(OSError, ValueError), open(path, "rb", buffering=0) as file:  # missing, or "max"
                 limits.append(int(file.read()))
         return min(limits, default=None)
@@ -161,20 +161,21 @@ class Linux(Posix):
         ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process
 
 
-def _list_memory_limit_files() -> list[str]:
+@cache
+def _list_memory_limit_files(own_cgroups_file: str, cgroups_folder: str) -> list[str]:
     """The files that may limit this process: in its own cgroup, as systemd's MemoryMax= does, and in those above it.
 
     A container usually sees its own cgroup as the root.
     """
     groups = dict.fromkeys(MEMORY_LIMIT_FILES, "")
     with contextlib.suppress(OSError):  # this system has no /proc
-        for line in os.fsdecode(Path(OWN_CGROUPS_FILE).read_bytes()).splitlines():
+        for line in os.fsdecode(Path(own_cgroups_file).read_bytes()).splitlines():
             _, controllers, group = line.split(":", 2)
             groups |= dict.fromkeys(controllers.split(","), group)
 
     files = []
     for controller, name in MEMORY_LIMIT_FILES.items():
-        folder = os.path.join(CGROUPS_FOLDER, controller)
+        folder = os.path.join(cgroups_folder, controller)
         for part in groups[controller].rstrip("/").split("/"):
             folder = os.path.join(folder, part)
             files.append(os.path.join(folder, name))

@@ -7,13 +7,14 @@ from dataclasses import replace
 import pytest
 from support.metadata.made_up_images import SEGMENT_BYTES, image_with
 
-from walrusmq.broker.handlers.cluster_view.replica_counts import count_and_survey
+from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
+from walrusmq.broker.placement.survey import survey
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
 
 def counted(image, **config):
-    return run_to_end(count_and_survey(image, lambda _: LogConfig(**config)))
+    return run_to_end(count_replicas(image, lambda _: LogConfig(**config)))
 
 
 @pytest.mark.parametrize(
@@ -59,6 +60,5 @@ def test_sealed_segments_are_counted_by_their_live_holders():
 
 @pytest.mark.parametrize(("racks", "expected"), [("", 0), ("aaaa", 0), ("aaab", 2), ("aabb", 0)])
 def test_replicas_in_one_rack_count_only_if_there_is_another(racks, expected):
-    assert (
-        counted(image_with(sealed=[(1, 2, 3), (1,)], nodes=4, racks=racks)).placement.only_in_rack.total() == expected
-    )
+    image = image_with(sealed=[(1, 2, 3), (1,)], nodes=4, racks=racks)
+    assert run_to_end(survey(image, lambda _: LogConfig())).only_in_rack.total() == expected
