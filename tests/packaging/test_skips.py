@@ -30,10 +30,11 @@ def test_that_makes_no_sense():
 
 @pytest.mark.parametrize(
     ("options", "exit_code", "summary"),
-    [([], 0, "4 skipped"), (["--fail-on-skip"], 1, "1 failed, 1 skipped, 2 errors")],
+    [([], 0, "5 skipped"), (["--fail-on-skip", "--continue-on-collection-errors"], 1, "1 failed, 1 skipped, 3 errors")],
 )
 def test_a_test_that_the_machine_cannot_run_fails_only_on_request(tmp_path, options, exit_code, summary):
     (tmp_path / "test_needs.py").write_text(TESTS)
+    (tmp_path / "test_whole_file.py").write_text("import pytest; pytest.importorskip('no_such_package')")
     command = [sys.executable, "-m", "pytest", "-q", "-ra", "--color=no", "-p", "support.skips", *options]
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 

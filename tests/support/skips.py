@@ -22,11 +22,24 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
-    if not (report.skipped and item.config.getoption("fail_on_skip")) or hasattr(report, "wasxfail"):
-        return report
+    _fail_if_skipped(report, item.config)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_make_collect_report")
+def pytest_check_skipped_file(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    report = yield
+    _fail_if_skipped(report, collector.config)
+    return report
+
+
+def _fail_if_skipped(report: pytest.TestReport | pytest.CollectReport, config: pytest.Config) -> None:
+    if not (report.skipped and config.getoption("fail_on_skip")) or hasattr(report, "wasxfail"):
+        return
 
     _, _, reason = report.longrepr
     if NOT_APPLICABLE not in reason:
         report.outcome = "failed"
         report.longrepr = f"{reason} (with --fail-on-skip, that is a failure)"
-    return report
