@@ -51,7 +51,7 @@ install() {
     return
   fi
   create_environment >&2
-  echo "Installing WalrusMQ${1:+ and its extra \"$1\"} into $venv ..." >&2
+  echo "Installing WalrusMQ${1:+ and its extra \"$1\"} into $venv${1:+, which can take a few minutes} ..." >&2
   (
     cd "$root"
     # The pins also cover the tools that build the package. Old versions of pip pass on the first variable, and new ones the second.

@@ -21,7 +21,7 @@ NO_PRODUCER_ID = -1
 
 
 class OldConnection(KafkaError):
-    """A request came on a connection that its producer may have abandoned. It wasn't executed.
+    """A request came on a connection that its producer may have abandoned. Nothing more of it is executed.
 
     The handler closes that connection. A live client retries, and a delayed request has no effect (KAFKA-17754).
     """
