@@ -23,6 +23,14 @@ import walrusmq.client
 MODULES = [walrusmq.blocking] + [
     importlib.import_module(each.name) for each in pkgutil.walk_packages(walrusmq.client.__path__, "walrusmq.client.")
 ]
+NOT_FOR_KAFKA = {
+    "alter_quotas": "Kafka shows a new quota only some time after its response",
+    "alter_replicas": "Kafka can't choose the nodes",
+    "describe_segments": "Kafka has no such segments",
+    "list_clients": "Kafka can't list its clients",
+    "list_rebalances": "Kafka keeps no rebalances",
+    "set_user": "Kafka shows a new user only some time after its response",
+}
 
 
 def examples() -> list[doctest.DocTest]:
@@ -45,8 +53,10 @@ async def run(source: str, names: dict[str, Any]) -> str:
 async def test_the_example_prints_what_it_says(
     example: doctest.DocTest, bootstrap: str, request: pytest.FixtureRequest
 ) -> None:
-    if example.name.endswith("describe_segments") and "kafka" in request.node.name:
-        skip_as_not_applicable("Kafka has no such segments")
+    reason = NOT_FOR_KAFKA.get(example.name.rpartition(".")[2])
+    if reason and request.node.callspec.params["bootstrap"] == "kafka":
+        skip_as_not_applicable(reason)
+
     module: ModuleType = importlib.import_module(example.globs["__name__"])
     public = {name: getattr(walrusmq.client, name) for name in walrusmq.client.MODULES}
     names = {**public, "asyncio": asyncio, **vars(module)}
