@@ -206,6 +206,17 @@ async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it
         assert (await late, await committed(wire, "g")) == (UNKNOWN, (2, ""))
 
 
+async def test_a_waiting_commit_that_names_no_member_is_not_stored_after_a_reset(tmp_path, monkeypatch) -> None:
+    """The group is empty, so no check of a member can refuse it."""
+    async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
+        checked, may_go_on = hold_next_commit(monkeypatch)
+        late = asyncio.ensure_future(commit(wire, "g", 9))
+        await checked.wait()
+        assert await reset(operator, 2) == (0, "")
+        may_go_on.set()
+        assert (await late, await committed(wire, "g")) == (UNKNOWN, (2, ""))
+
+
 @pytest.mark.parametrize("is_reloaded", [False, True])
 async def test_an_open_transaction_commits_only_the_offsets_that_were_not_reset(tmp_path, is_reloaded) -> None:
     async with started(tmp_path) as (node, wire):
