@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.processes.broker_process import installed_command
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker.data_folder import (
@@ -220,7 +221,7 @@ def test_a_path_that_is_a_file_gives_a_clear_error(tmp_path: Path) -> None:
 
 @pytest.mark.posix("a folder has no mode there")
 def test_a_read_only_folder_gives_a_clear_error(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "walrusmq", "serve", "--data-dir", str(tmp_path), "--listen", "127.0.0.1:0"]
+    command = [*installed_command(), "serve", "--data-dir", str(tmp_path), "--listen", "127.0.0.1:0"]
     if os.geteuid() == 0:
         setpriv = shutil.which("setpriv") or pytest.skip("needs setpriv, because root may write anywhere")
         command = [setpriv, "--bounding-set=-dac_override", "--inh-caps=-dac_override", *command]
