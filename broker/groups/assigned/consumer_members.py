@@ -167,9 +167,12 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         return None if instance_id is None else self._by_instance.get(instance_id)
 
     def require_member(self, member_id: str, instance_id: str | None) -> ConsumerMember:
-        """The member that a request comes from. Raises UnknownMemberId, FencedInstanceId."""
+        """The member that a request comes from. Raises UnknownMemberId, FencedInstanceId.
+
+        As in a classic group, a static member that has dropped its id is unknown, and isn't fenced.
+        """
         member = self._members.get(member_id) if instance_id is None else self.static(instance_id)
-        if member is None:
+        if member is None or not member_id:
             raise UnknownMemberId(f"the group has no member {instance_id or member_id}")
         if member.member_id != member_id:
             raise FencedInstanceId(f"a newer member has the instance id {instance_id}")

@@ -365,7 +365,8 @@ class ClassicGroup(Generations):
 
     def _member(self, member_id: str, instance_id: str | None) -> ClassicMember:
         self._check_alive()
-        if instance_id is not None:
+        # A live reset makes members drop their ids while they are still listed. Being fenced would end them.
+        if instance_id is not None and member_id:
             current = self.members.id_of(instance_id)
             if current is None:
                 raise UnknownMemberId(f"group {self.group_id} has no member with instance id {instance_id}")

@@ -11,6 +11,7 @@ from support.nodes.embedded import Wire, create_topic, running_node
 from support.timing.clocks import MovedClock
 from support.waiting import until
 from support.wire.group_members import (
+    StaticMember,
     commit,
     commit_request,
     committed,
@@ -27,8 +28,11 @@ from walrusmq import Acl
 from walrusmq.broker.groups import reset_fences
 from walrusmq.client import Admin
 from walrusmq.client.offsets.committed import decode_assignment
+from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
+from walrusmq.protocol.messages.join_group import JoinGroupRequestProtocol
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from walrusmq.protocol.messages.txn_offset_commit import (
@@ -193,6 +197,43 @@ async def test_a_member_that_keeps_its_id_is_told_to_drop_it_when_it_joins(tmp_p
 
         assert (await wire.ask(rejoining, 9)).error_code == UNKNOWN
         assert await commit(wire, "g", 9) == UNKNOWN
+
+
+@pytest.mark.parametrize("has_consumer_protocol", [False, True])
+async def test_a_static_member_that_drops_its_id_during_a_reset_is_not_fenced(
+    tmp_path, monkeypatch, has_consumer_protocol
+) -> None:
+    """A refused commit makes Java drop its id, and may be followed by a heartbeat. FENCED_INSTANCE_ID would end it."""
+    topics = codec(ConsumerProtocolSubscription, 0).encode(ConsumerProtocolSubscription(topics=["t"]))
+    protocols = [JoinGroupRequestProtocol(name="range", metadata=b"\0\0" + topics)]
+    async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
+        if has_consumer_protocol:
+            await join_consumer(wire, "m")
+        joined = await wire.ask(join_request("g", group_instance_id="i", protocols=protocols), 9)
+        member = StaticMember("g", joined.member_id, joined.generation_id)
+        without_id = StaticMember("g", "", -1)
+
+        is_storing, may_go_on = hold_next_commit(monkeypatch)
+        resetting = asyncio.ensure_future(reset(operator, 2))
+        await is_storing.wait()
+        refusals = [await commit(wire, "g", 9, **named(member)), await without_id.heartbeat(wire)]
+        for_predecessor = await StaticMember("g", "older", member.generation).heartbeat(wire)
+        may_go_on.set()
+
+        assert await resetting == (0, "")
+        assert refusals == [UNKNOWN] * 2
+        assert for_predecessor == ErrorCode.FENCED_INSTANCE_ID
+
+
+async def test_no_request_without_a_member_id_is_fenced(tmp_path) -> None:
+    """After an interrupted reset, the group still lists the members that have dropped their ids."""
+    async with started(tmp_path) as (_, wire):
+        member = await static_member(wire, "g")
+
+        assert await StaticMember("g", "", -1).heartbeat(wire) == UNKNOWN
+        assert await commit(wire, "g", 9, group_instance_id="i") == UNKNOWN
+        assert (await wire.ask(sync_request("g", "", -1, group_instance_id="i"), 5)).error_code == UNKNOWN
+        assert await member.heartbeat(wire) == 0
 
 
 async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it(tmp_path, monkeypatch) -> None:
