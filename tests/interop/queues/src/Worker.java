@@ -37,7 +37,11 @@ public class Worker {
                     default -> AcknowledgeType.ACCEPT;
                 });
             }
-            if (round % 2 == 0) consumer.commitSync();  // otherwise they go with the next fetch
+            if (round % 2 == 1) continue;  // the acknowledgements go with the next fetch
+
+            // In 4.4.0, commitSync overlooks renewals unless the last node to respond had one. No poll returns records after that.
+            if (renewed.isEmpty()) consumer.commitSync();
+            else consumer.commitAsync();
         }
     }
 }
