@@ -55,10 +55,18 @@ def consume_with_confluent_kafka() -> None:
         show(message.value())
 
 
+def connection_of_kafka_python() -> dict:
+    """Give 2.0.2 as long for its first response as 3.0 has. Its own two seconds may pass on a busy machine."""
+    import kafka
+
+    patience = {"api_version_auto_timeout_ms": 30_000} if kafka.__version__ == "2.0.2" else {}
+    return {"bootstrap_servers": bootstrap, **patience}
+
+
 def produce_with_kafka_python() -> None:
     from kafka import KafkaProducer
 
-    producer = KafkaProducer(bootstrap_servers=bootstrap)
+    producer = KafkaProducer(**connection_of_kafka_python())
     for sent in [producer.send(topic, line) for line in lines()]:
         sent.get()
 
@@ -66,7 +74,7 @@ def produce_with_kafka_python() -> None:
 def consume_with_kafka_python() -> None:
     import kafka
 
-    consumer = kafka.KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest")
+    consumer = kafka.KafkaConsumer(topic, group_id=topic, auto_offset_reset="earliest", **connection_of_kafka_python())
     if kafka.__version__ == "2.0.2":
         send_fetches_under_lock(consumer)
 
