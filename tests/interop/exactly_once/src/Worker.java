@@ -53,11 +53,23 @@ public class Worker {
                 } catch (CommitFailedException | RebalanceInProgressException error) {
                     if (isTransactional) {
                         producer.abortTransaction();
-                        consumer.committed(consumer.assignment())
-                            .forEach((where, at) -> consumer.seek(where, at == null ? 0 : at.offset()));
+                        seekToCommitted(consumer);
                     }
                 }
             }
         }
+    }
+
+    static void seekToCommitted(KafkaConsumer<?, ?> consumer) {
+        consumer.committed(consumer.assignment()).forEach((partition, committed) -> {
+            try {
+                consumer.seek(partition, committed == null ? 0 : committed.offset());
+            } catch (IllegalStateException error) {
+                // With the consumer protocol, a fenced member loses its partitions in the background.
+                if (consumer.assignment().contains(partition)) {
+                    throw error;
+                }
+            }
+        });
     }
 }
