@@ -37,7 +37,7 @@ public class Copier {
                 }
                 producer.flush();
                 producer.abortTransaction();
-                records.partitions().forEach(each -> consumer.seek(each, records.records(each).get(0).offset()));
+                records.partitions().forEach(each -> Worker.seekIfAssigned(consumer, each, records.records(each).get(0).offset()));
             }
         }
     }

@@ -7,6 +7,7 @@ import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -53,23 +54,22 @@ public class Worker {
                 } catch (CommitFailedException | RebalanceInProgressException error) {
                     if (isTransactional) {
                         producer.abortTransaction();
-                        seekToCommitted(consumer);
+                        consumer.committed(consumer.assignment())
+                            .forEach((where, at) -> seekIfAssigned(consumer, where, at == null ? 0 : at.offset()));
                     }
                 }
             }
         }
     }
 
-    static void seekToCommitted(KafkaConsumer<?, ?> consumer) {
-        consumer.committed(consumer.assignment()).forEach((partition, committed) -> {
-            try {
-                consumer.seek(partition, committed == null ? 0 : committed.offset());
-            } catch (IllegalStateException error) {
-                // With the consumer protocol, a fenced member loses its partitions in the background.
-                if (consumer.assignment().contains(partition)) {
-                    throw error;
-                }
+    /** With the consumer protocol, a member can lose a partition between two polls. */
+    static void seekIfAssigned(KafkaConsumer<?, ?> consumer, TopicPartition partition, long offset) {
+        try {
+            consumer.seek(partition, offset);
+        } catch (IllegalStateException error) {
+            if (consumer.assignment().contains(partition)) {
+                throw error;
             }
-        });
+        }
     }
 }
