@@ -11,7 +11,7 @@ from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.gateway.context import GatewayContext, replace_fields
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.alter_replica_log_dirs import Outcomes, response_with
-from walrusmq.broker.handlers.offset_fetch import response_or_close
+from walrusmq.broker.handlers.offset_fetch import error_response, response_or_close
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
@@ -109,7 +109,7 @@ async def forward_commit(
 
 
 async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context: GatewayContext) -> Any:
-    """Forward OffsetFetch. Version 1 has error codes only for partitions, and later versions list several groups."""
+    """Forward OffsetFetch. Later versions list several groups, which may have different coordinators."""
     if context.api_version >= FIRST_OFFSET_FETCH_WITH_GROUPS:
         image = context.node.image
         partitions = (state_partition(image, OFFSETS_TOPIC, group.group_id) for group in request.groups)
@@ -117,15 +117,8 @@ async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context
         return response_or_close(request, await _OFFSETS_OF_GROUPS.forward(request, context), context)
 
     response = await forward_to_coordinator(request, context)
-    if context.api_version == 1 and response.error_code:
-        async for topic in context.slicer.each(request.topics or ()):
-            failed = [
-                offset_fetch.OffsetFetchResponsePartition(
-                    partition_index=index, committed_offset=-1, error_code=response.error_code
-                )
-                async for index in context.slicer.each(topic.partition_indexes)
-            ]
-            response.topics.append(offset_fetch.OffsetFetchResponseTopic(name=topic.name, partitions=failed))
+    if response.error_code:
+        response = await error_response(request, response.error_code, context)
     return response_or_close(request, response, context)
 
 

@@ -26,7 +26,9 @@ from walrusmq.protocol.messages.offset_fetch import (
 
 FIRST_VERSION_WITH_GROUPS = 8
 FIRST_VERSION_WITH_IDS = 10
-FIRST_VERSION_WITH_ERROR = 2
+#: Version 1 has no error for the group. aiokafka 0.14 ignores that error in versions 2 and 3, and concludes that the
+#: group has no offsets. With its default ``auto_offset_reset``, it then skips all unread records.
+LAST_VERSION_WITH_REPEATED_ERROR = 3
 #: How long ``require_stable`` waits for transactions to end. librdkafka 2.16 resets its position if
 #: UNSTABLE_OFFSET_COMMIT arrives during a rebalance.
 STABLE_WAIT_S = 0.2
@@ -78,17 +80,26 @@ async def _single_group_response(
     found = await _group_response(
         OffsetFetchRequestGroup(group_id=request.group_id, topics=names), context, size, stable_by_s
     )
-    if not found.error_code:
-        topics = [await _in_old_format(topic, context) async for topic in context.slicer.each(found.topics)]
-        return OffsetFetchResponse(topics=topics)
+    if found.error_code:
+        return await error_response(request, found.error_code, context)
 
-    if context.api_version >= FIRST_VERSION_WITH_ERROR:
-        return OffsetFetchResponse(error_code=found.error_code)
-    failed = [
-        await _in_old_format(await _topic_response(topic, context, {}, found.error_code), context)
-        async for topic in context.slicer.each(names or ())
-    ]
-    return OffsetFetchResponse(topics=failed)
+    topics = [await _in_old_format(topic, context) async for topic in context.slicer.each(found.topics)]
+    return OffsetFetchResponse(topics=topics)
+
+
+async def error_response(request: OffsetFetchRequest, error_code: int, context: Context) -> OffsetFetchResponse:
+    """Fail a request about a single group. Old versions repeat the error for each partition."""
+    response = OffsetFetchResponse(error_code=error_code)
+    if context.api_version > LAST_VERSION_WITH_REPEATED_ERROR:
+        return response
+
+    async for topic in context.slicer.each(request.topics or ()):
+        failed = [
+            OffsetFetchResponsePartition(partition_index=index, committed_offset=NO_OFFSET, error_code=error_code)
+            async for index in context.slicer.each(topic.partition_indexes)
+        ]
+        response.topics.append(OffsetFetchResponseTopic(name=topic.name, partitions=failed))
+    return response
 
 
 async def _group_response(
@@ -163,12 +174,10 @@ def _all_committed_topics(offsets: OffsetsByTopic, context: Context) -> list[Off
 
 
 async def _topic_response(
-    requested: OffsetFetchRequestTopics,
-    context: Context,
-    offsets: OffsetsByTopic,
-    error_code: int = ErrorCode.NONE,
+    requested: OffsetFetchRequestTopics, context: Context, offsets: OffsetsByTopic
 ) -> OffsetFetchResponseTopics:
     name = requested.name
+    error_code = ErrorCode.NONE
     if context.api_version >= FIRST_VERSION_WITH_IDS:
         topic = context.node.image.topics.get(requested.topic_id)
         if topic is None:

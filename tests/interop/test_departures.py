@@ -6,9 +6,11 @@
 from __future__ import annotations
 
 import subprocess
+from collections import defaultdict
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
+from itertools import cycle
 
 import pytest
 from interop.compat.piped_consumers import PATIENCE_S, PipedConsumers
@@ -18,6 +20,9 @@ from support.processes.broker_process import installed_command
 from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin
+from walrusmq.broker.handlers import offset_fetch
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.offset_fetch import OffsetFetchResponseGroup
 from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 #: The first run of a toolchain's clients fetches and compiles them.
@@ -59,6 +64,19 @@ def follow_command(cluster: LocalCluster, consumers: PipedConsumers, client: str
     assert consumers.handled() == list("abcbcabc")
 
 
+def refuse_offset_fetches(patch: pytest.MonkeyPatch) -> None:
+    """Refuse each group twice before it gets its offsets, as when its coordinator changes. Our admin is spared."""
+    respond = offset_fetch._group_response
+    codes = defaultdict(lambda: cycle([ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR, None]))
+
+    async def refuse(requested, context, *more):
+        if "walrus" not in (context.client_id or "") and (code := next(codes[requested.group_id])):
+            return OffsetFetchResponseGroup(group_id=requested.group_id, error_code=code)
+        return await respond(requested, context, *more)
+
+    patch.setattr(offset_fetch, "_group_response", refuse)
+
+
 @pytest.fixture(scope="module", params=["through a gateway", pytest.param("directly", marks=pytest.mark.soak)])
 def trials(request, workshop, tmp_path_factory) -> Iterator[dict[tuple[str, str], Future]]:
     """All clients run at once, because they mostly wait for their next heartbeat or commit."""
@@ -75,9 +93,13 @@ def trials(request, workshop, tmp_path_factory) -> Iterator[dict[tuple[str, str]
     folder = tmp_path_factory.mktemp("consumers")
     settings = {name.replace(".", "_"): value for name, value in SETTINGS.items()}
     with (
+        pytest.MonkeyPatch.context() as patch,
         LocalCluster(nodes=3, **settings) as cluster,
         Admin(cluster.bootstrap_servers, request_timeout_ms=60_000) as admin,
     ):
+        if request.param == "directly":
+            refuse_offset_fetches(patch)
+
         first = cluster.brokers[0]  # the programs in Go and JavaScript take a single address
         bootstrap = first.bootstrap_servers if request.param == "directly" else first._ask(gateway_of)
         with ThreadPoolExecutor(len(KINDS)) as pool:

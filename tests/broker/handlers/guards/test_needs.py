@@ -23,6 +23,8 @@ from walrusmq.protocol.messages import API_BY_KEY
 
 BOTH_WAYS = pytest.mark.parametrize("way", ["listen_address", "gateway_address"])
 BEFORE_LOGIN = {"SaslHandshake", "SaslAuthenticate"}
+#: The partition repeats the group's error, or aiokafka would ignore it. See tests/interop/differences.md.
+DELIBERATE = [f"OffsetFetch v{version} without rights: [30, 30], not [30]" for version in (2, 3)]
 
 
 @asynccontextmanager
@@ -49,7 +51,7 @@ def test_every_handler_declares_the_rights_that_it_needs() -> None:
 @BOTH_WAYS
 async def test_each_api_refuses_as_kafka_does_and_needs_the_same_rights(tmp_path: Path, way: str) -> None:
     async with guarded(tmp_path, way) as (cluster, wire):
-        assert await differences(cluster, wire) == []
+        assert await differences(cluster, wire) == DELIBERATE
 
 
 @BOTH_WAYS
