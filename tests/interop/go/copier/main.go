@@ -3,15 +3,28 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// franz-go 1.22 gives up if two lookups of a coordinator in a row go to a dead node. A new session goes on from there.
 func main() {
+	for {
+		err := copyRecords()
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			log.Fatal(err)
+		}
+		log.Print("starting again: ", err)
+	}
+}
+
+func copyRecords() error {
 	session, err := kgo.NewGroupTransactSession(
 		kgo.SeedBrokers(strings.Split(os.Args[1], ",")...),
 		kgo.ConsumeTopics(os.Args[2]),
@@ -25,13 +38,15 @@ func main() {
 		kgo.FetchMaxWait(200*time.Millisecond),
 	)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
+	defer session.Close()
+
 	forever := context.Background()
 	for count := 1; ; count++ {
 		records := session.PollRecords(forever, 20).Records()
 		if err := session.Begin(); err != nil {
-			log.Fatal(err)
+			return err
 		}
 		copies := make([]*kgo.Record, len(records))
 		for at, record := range records {
@@ -39,7 +54,7 @@ func main() {
 		}
 		isWhole := session.ProduceSync(forever, copies...).FirstErr() == nil
 		if _, err := session.End(forever, kgo.TransactionEndTry(isWhole && count%3 != 0)); err != nil {
-			log.Fatal(err)
+			return err
 		}
 	}
 }
