@@ -14,7 +14,8 @@ from collections.abc import Iterator
 
 bootstrap, mode, topic, client = sys.argv[1:]
 IS_IN_RACK = "rack" in os.environ.get("PIPE_OPTIONS", "")
-IN_RACK = {"client_rack": "b", "isolation_level": "read_committed"} if IS_IN_RACK else {}
+#: aiokafka ignores referrals to a restarted node until it refreshes its metadata, by default after five minutes.
+IN_RACK = {"client_rack": "b", "isolation_level": "read_committed", "metadata_max_age_ms": 20_000} if IS_IN_RACK else {}
 
 
 def lines() -> Iterator[bytes]:
