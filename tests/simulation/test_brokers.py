@@ -65,6 +65,15 @@ def test_a_seed_gives_the_same_trace_in_a_new_process_and_after_other_seeds(proc
         assert new.submit(digest, seed).result() == process.submit(digest, seed).result() != other
 
 
+@pytest.mark.timeout(0)
+def test_a_node_reads_none_of_the_real_cpu_clocks() -> None:
+    """They would pace its background threads, so that a seed's run depends on how busy the machine is."""
+    with a_process() as new:
+        new.submit(exec, "import time; time.thread_time = time.process_time = None").result()
+        outcome = new.submit(run_seeds, [3], BrokerWorld).result()
+    assert not outcome.failures
+
+
 @pytest.mark.parametrize("script", PLANS, ids=lambda script: script.__name__)
 def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: Script) -> None:
     check, text = process.submit(play, script).result()

@@ -118,6 +118,8 @@ def _replacements() -> list[tuple[object, object]]:
         monotonic=_monotonic,
         perf_counter=_monotonic,
         clock_gettime=_monotonic,
+        process_time=lambda: 0.0,
+        thread_time=lambda: 0.0,
         time=lambda: Running.process.machine.now_ms() / 1000,
         sleep=lambda seconds: threads.pause(int(seconds * US_PER_S)),
     )
