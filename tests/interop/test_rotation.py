@@ -34,7 +34,7 @@ def test_no_client_loses_or_repeats_a_record_or_joins_its_group_again(measured: 
     check(name, measured)
 
 
-@pytest.mark.soak
+@pytest.mark.alone
 @pytest.mark.parametrize("name", PIPES)
 def test_no_client_pauses_for_a_second(workshop: Workshop, tmp_path: Path, name: str) -> None:
     check(name, measure_rotation([name], workshop, tmp_path, at_once=1, judges_pauses=True))
