@@ -88,13 +88,24 @@ class Call(Generic[R]):
 
     def __init__(self, work: Coroutine[Any, Any, R]) -> None:
         self.work = work
-        self.task: asyncio.Task[R] | None = None
+        self.task: asyncio.Future[R] | None = None
         self.ended = threading.Lock()
         self.ended.acquire()
 
     def begin(self) -> None:
         self.task = asyncio.create_task(self.work)
-        self.task.add_done_callback(lambda _: self.ended.release())
+        self.task.add_done_callback(self._end)
+
+    def _end(self, task: asyncio.Future[R]) -> None:
+        """Wake the caller. It gets the result in a plain future, so that the task is freed in the loop's thread.
+
+        Freeing a task runs a weak reference's callback. In the main thread, Python would swallow a Ctrl-C there.
+        """
+        if self.has_result:
+            self.task = task.get_loop().create_future()
+            self.task.set_result(task.result())
+
+        self.ended.release()
 
     def abandon(self) -> None:
         """Cancel the call, because its caller has stopped waiting."""
