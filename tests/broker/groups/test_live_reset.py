@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from support.coordinators.consumer_world import encoded
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.timing.clocks import MovedClock
 from support.waiting import until
@@ -28,7 +29,6 @@ from walrusmq import Acl
 from walrusmq.broker.groups import reset_fences
 from walrusmq.client import Admin
 from walrusmq.client.offsets.committed import decode_assignment
-from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
@@ -204,8 +204,7 @@ async def test_a_static_member_that_drops_its_id_during_a_reset_is_not_fenced(
     tmp_path, monkeypatch, has_consumer_protocol
 ) -> None:
     """A refused commit makes Java drop its id, and may be followed by a heartbeat. FENCED_INSTANCE_ID would end it."""
-    topics = codec(ConsumerProtocolSubscription, 0).encode(ConsumerProtocolSubscription(topics=["t"]))
-    protocols = [JoinGroupRequestProtocol(name="range", metadata=b"\0\0" + topics)]
+    protocols = [JoinGroupRequestProtocol(name="range", metadata=encoded(ConsumerProtocolSubscription(topics=["t"])))]
     async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
         if has_consumer_protocol:
             await join_consumer(wire, "m")
