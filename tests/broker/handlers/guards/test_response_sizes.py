@@ -122,6 +122,9 @@ async def test_an_old_offset_fetch_is_refused_as_a_whole(tmp_path: Path, monkeyp
         topic = OffsetFetchRequestTopic(name="t", partition_indexes=[0] * 1000)
         answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 4)
         assert (answer.error_code, answer.topics) == (ErrorCode.INVALID_REQUEST, [])
+        answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 2)
+        assert answer.error_code == ErrorCode.INVALID_REQUEST
+        assert {part.error_code for part in answer.topics[0].partitions} == {ErrorCode.INVALID_REQUEST}
         answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 1)
         assert {part.error_code for part in answer.topics[0].partitions} == {ErrorCode.INVALID_REQUEST}
 
