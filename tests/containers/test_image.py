@@ -127,6 +127,15 @@ def test_the_health_check_is_quick_follows_the_port_and_ignores_proxies(
     assert min(float(user_s) + float(system_s) for _, user_s, system_s in runs) < 0.1
 
 
+def test_the_health_check_finds_bytecode_for_all_that_it_imports(image: str, engine: docker.DockerClient) -> None:
+    _, *command = engine.images.get(image).attrs["Config"]["Healthcheck"]["Test"]
+    with WalrusMQContainer(image) as kafka:
+        traced = run(kafka.get_wrapped_container(), "bash", "-c", '"$0" -v "$@" 2>&1', *command)
+
+    loaded = re.findall(r"^# code object from '?([^'\n]+)", traced, re.MULTILINE)
+    assert {Path(file).suffix for file in loaded} == {".pyc"}, loaded
+
+
 @pytest.mark.parametrize("entrypoint", [None, ["python", "-c", WITH_SLOW_DISK]], ids=["normal disk", "slow disk"])
 def test_it_serves_with_half_a_cpu_64_mb_a_read_only_root_and_no_capabilities(
     image: str, entrypoint: list[str] | None
