@@ -127,13 +127,18 @@ def test_the_health_check_is_quick_follows_the_port_and_ignores_proxies(
     assert min(float(user_s) + float(system_s) for _, user_s, system_s in runs) < 0.1
 
 
+def assert_only_bytecode_was_loaded(traced: str) -> None:
+    """Check the output of ``python -v``. It must show at least one import."""
+    loaded = re.findall(r"^# code object from '?([^'\n]+)", traced, re.MULTILINE)
+    assert {Path(file).suffix for file in loaded} == {".pyc"}, loaded
+
+
 def test_the_health_check_finds_bytecode_for_all_that_it_imports(image: str, engine: docker.DockerClient) -> None:
     _, *command = engine.images.get(image).attrs["Config"]["Healthcheck"]["Test"]
     with WalrusMQContainer(image) as kafka:
         traced = run(kafka.get_wrapped_container(), "bash", "-c", '"$0" -v "$@" 2>&1', *command)
 
-    loaded = re.findall(r"^# code object from '?([^'\n]+)", traced, re.MULTILINE)
-    assert {Path(file).suffix for file in loaded} == {".pyc"}, loaded
+    assert_only_bytecode_was_loaded(traced)
 
 
 @pytest.mark.parametrize("entrypoint", [None, ["python", "-c", WITH_SLOW_DISK]], ids=["normal disk", "slow disk"])
@@ -170,10 +175,8 @@ def test_a_start_finds_bytecode_for_its_imports(image: str, engine: docker.Docke
     log = engine.containers.run(
         image, ["-vc", "import walrusmq.broker.node"], entrypoint="python", stderr=True, remove=True
     )
-    files = re.findall(r"^# code object from (.*)$", log.decode(), re.MULTILINE)
 
-    assert files
-    assert [file for file in files if file.endswith(".py")] == []
+    assert_only_bytecode_was_loaded(log.decode())
 
 
 def test_the_image_can_make_certificates_and_check_tokens(image: str, engine: docker.DockerClient) -> None:
