@@ -57,6 +57,13 @@ class Feature(Enum):
     DROPS = 9, "stops without a pause"
     """An open segment can drop a follower, and a node can be marked as stopping."""
 
+    LAST_UPLOADS = 10, "the last upload of a stopping cluster"
+    """The nodes upload together once no majority stays, and the metadata says what the store lacks."""
+    EDITED_SETTINGS = 10, "edits of cluster settings"
+    """A member's edit changes the cluster's value, and only an edit can make it keep less."""
+    FORWARDED_ANSWERS = 10, "forwarded admin requests"
+    """A former leader or coordinator asks the current one, and a listing names the shards that it covers."""
+
     def __init__(self, level: int, label: str) -> None:
         self.level = level
         self.label = label

@@ -25,7 +25,7 @@ from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 9
+FEATURE_LEVEL = 10
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
 AUTO_REPLICAS = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""

@@ -32,7 +32,8 @@ raise SystemExit(main())
 @pytest.mark.parametrize(
     ("release", "held_level"),
     [
-        ("72840071", 8),
+        ("f0ada5cd", 9),
+        pytest.param("72840071", 8, marks=pytest.mark.soak),
         pytest.param("f47df959", 7, marks=pytest.mark.soak),
         pytest.param("ddd61ee9", 6, marks=pytest.mark.soak),
         pytest.param("74f3713b", 5, marks=pytest.mark.soak),
