@@ -55,6 +55,8 @@ LEFT_OUT = ("lock", "reserve")
 """A node makes these files at its start. The reserve is large, and doesn't compress."""
 INTERNAL_PORTS = (18_761, 18_762, 18_763)
 """These ports are below the ports of other tests, some of which listen on all addresses."""
+STORE_URL = "file:///proc/self/cwd/store"
+"""The metadata has this URL, which must not name a folder of this machine. So each node has a link to the store."""
 SEALING = 4
 """A batch of so many records seals a small segment at once."""
 
@@ -196,6 +198,10 @@ def record_cluster(release: str, python: Path, scratch: Path, *, has_registry: b
     for number, address in enumerate(addresses, 1):
         settings = cluster_settings(folder, number, address, has_registry=has_registry)
         settings |= {"first.user": released_cluster.USER} | ({"join": addresses[0]} if nodes else {})
+        settings["remote.storage.url"] = STORE_URL
+        (scratch / str(number)).mkdir()
+        (scratch / str(number) / "store").symlink_to(folder / "store")
+
         environment = {"WALRUS_FIRST_PASSWORD": released_cluster.PASSWORD}
         nodes.append(BrokerProcess(scratch / str(number), settings, [str(python), "-m", "walrusmq"], environment))
     try:
