@@ -262,7 +262,7 @@ DISK_SYNC = Metric(
 NODES_DIFFER = Metric(
     "walrus_nodes_differ",
     Kind.GAUGE,
-    "Whether the nodes differ in a capability, such as a listener: 1 or 0.",
+    "Whether the nodes differ in a capability or a cluster setting: 1 or 0.",
     ("capability",),
 )
 OUTVOTED = Metric(

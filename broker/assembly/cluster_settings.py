@@ -7,6 +7,7 @@ import logging
 from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.values_in_effect import run_time_texts
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS
@@ -22,8 +23,7 @@ def adopt_settings(settings: Settings, image: ClusterImage, node_id: int) -> Non
     if node is not None and node.profile is not None:
         of_cluster = {name: value.text for name, value in image.cluster_values.items()}
 
-    configs = image.node_configs
-    settings.change(configs.get(ALL_NODES, {}), configs.get(str(node_id), {}), of_cluster)
+    settings.change(image.node_configs.get(ALL_NODES, {}), run_time_texts(image, node_id), of_cluster)
 
 
 class SettingsLog:
@@ -54,7 +54,7 @@ class SettingsLog:
         node_id = self._parts.me.node_id
         settings = self._parts.settings
         image = self._parts.image
-        lines = dict.fromkeys(differences.overridden_values(settings), logging.INFO)
+        lines = {}
 
         taken = [
             f"{name}={settings.text(name)}" for name in CLUSTER_SETTINGS if settings.source(name) is Source.CLUSTER
@@ -63,9 +63,8 @@ class SettingsLog:
             lines[f"this node takes these settings from its cluster: {', '.join(taken)}"] = logging.INFO
 
         for finding in (
-            *differences.unapplied_values(node_id, settings),
-            *differences.unstated_values(image, settings),
-            *differences.awaited_capabilities(node_id, image),
+            *differences.of_node(node_id, image, settings),
+            *differences.unstated_values(node_id, image, settings),
         ):
             lines[f"{finding.what}: {finding.advice}"] = logging.WARNING
         return lines

@@ -34,6 +34,7 @@ from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.stored_image import stored_image
 from walrusmq.broker.metadata.tails import stored_of
+from walrusmq.broker.metadata.values_in_effect import pins_before_removal
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
 from walrusmq.consensus.group_storage import GroupStorage
@@ -186,6 +187,8 @@ class StoppedMember:
                 yield EndSession(node_id=node_id, incarnation=self._image.nodes[node_id].incarnation)
 
         for node_id in sorted(set(lost) - self._image.removed_nodes):
+            yield from pins_before_removal(self._image, node_id)
+
             known = self._image.nodes.get(node_id)
             incarnation = NEVER_REGISTERED if known is None else known.incarnation
             if has_replicas:

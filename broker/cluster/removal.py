@@ -23,6 +23,7 @@ from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
+from walrusmq.broker.metadata.values_in_effect import pins_before_removal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.configuration import Configuration, RemoveMember
@@ -300,6 +301,9 @@ class Removal:
                 loses_records=loses_records,
                 heirs=sorted(node.id for node in heirs),
             )
+
+        for pin in pins_before_removal(image, node_id):
+            await self._proposer.propose(pin)
 
         try:
             await self._proposer.propose(command)

@@ -17,5 +17,6 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
 - The nodes' ``profiles`` decide the ``cluster_values`` of settings. ``capabilities`` compares them for a new node.
   A node builds its ``own_profile``, and reports its ``differences`` from the others.
+  Values for single nodes are ``contenders``, from which each node works out the same ``values_in_effect``.
 - ``pending_balance`` is what the balancer still has to do.
 """

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import ChangeAcls, change_acls
 from walrusmq.broker.metadata.capabilities import check_protections, missing_to_lead, release_capable_nodes
-from walrusmq.broker.metadata.cluster_values import next_values, statements_of
+from walrusmq.broker.metadata.cluster_values import statements_of, with_oldest_members
 from walrusmq.broker.metadata.command_checks import (
     FIRST_EPOCH,
     HIGHEST_FIRST_EPOCH,
@@ -42,6 +42,7 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     UnregisterNode,
 )
+from walrusmq.broker.metadata.contenders import follow_members, update_contenders
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
@@ -125,7 +126,7 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
 
     if image.supports(Feature.CLUSTER_SETTINGS):
         _register_profile(image, index, before, command)
-        image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
+        follow_members(image, statements)
 
     if image.supports(Feature.SIZED_BALANCING):
         pending = image.pending_balance
@@ -144,6 +145,7 @@ def _register_profile(image: ImageState, index: int, before: NodeImage | None, c
         return
 
     node.profile = command.profile or before.profile
+    node.former_profile = before.former_profile if command.run_id == before.run_id else before.profile
     node.awaited = before.awaited
     if any(each.awaited for each in image.nodes.values()):
         release_capable_nodes(image)
@@ -158,7 +160,7 @@ def _set_profile(image: ImageState, index: int, command: SetProfile) -> None:
 def _record_profile(image: ImageState, node: NodeImage, profile: NodeProfile) -> None:
     statements = statements_of(image.nodes)
     node.profile = profile
-    image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
+    follow_members(image, statements)
 
 
 def _distrust(image: ImageState, node_id: int, lost: LostSegment) -> None:
@@ -356,6 +358,7 @@ def _set_configs(image: ImageState, index: int, command: SetConfigs) -> None:
         image.node_configs[command.name] = configs
         if not configs:
             del image.node_configs[command.name]
+        update_contenders(image, command)
     elif command.resource_type == ResourceType.GROUP and image.supports(Feature.GROUP_CONFIGS):
         _set_named_configs(image.group_configs, command, MAX_GROUPS_WITH_CONFIGS, "groups")
     elif command.resource_type == ResourceType.CLIENT_METRICS and image.supports(Feature.GROUP_CONFIGS):
@@ -406,7 +409,11 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
             for partition in image.topics_by_name[name].partitions:
                 partition.is_automatic = True
 
+    if image.feature_level < Feature.EDITED_SETTINGS.level <= command.level:
+        image.cluster_values = with_oldest_members(image.cluster_values, statements_of(image.nodes))
+
     image.feature_level = command.level
+    update_contenders(image)
 
     if command.profile is not None and image.supports(Feature.CLUSTER_SETTINGS) and len(image.nodes) == 1:
         (node,) = image.nodes.values()

@@ -6,15 +6,24 @@ These rules are part of applying commands, so they must never change. None stand
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.profiles import StatedValue
 from walrusmq.broker.settings.scopes import keeps_as_much
+from walrusmq.protocol.features import Feature
 
 Values = dict[str, StatedValue]
 """By the setting's name."""
 Statements = dict[int, Values | None]
 """What each member states, dead or live, the oldest first. None if the image has no profile of it yet."""
+
+
+class _Edit(NamedTuple):
+    """A member has returned, and states a value that it didn't state before."""
+
+    old: StatedValue | None
+    new: StatedValue
 
 
 def statements_of(nodes: Mapping[int, NodeImage]) -> Statements:
@@ -25,11 +34,22 @@ def statements_of(nodes: Mapping[int, NodeImage]) -> Statements:
     }
 
 
-def next_values(values: Values, before: Statements, after: Statements) -> Values:
+def next_values(values: Values, before: Statements, after: Statements, feature_level: int) -> Values:
     """The cluster's values after one member has joined, left, or stated something else."""
+    rule = _by_edit if feature_level >= Feature.EDITED_SETTINGS.level else _by_agreement
     names = set(values).union(*(stated or () for stated in after.values()))
-    decided = {name: _next_value(name, values.get(name), before, after) for name in sorted(names)}
+
+    decided = {}
+    for name in sorted(names):
+        value = _with_first_profile(name, values.get(name), before, after)
+        decided[name] = rule(name, value, before, after)
     return {name: value for name, value in decided.items() if value is not None}
+
+
+def with_oldest_members(values: Values, statements: Statements) -> Values:
+    """The values once edits count. Edits of the oldest member that delete nothing, and were ignored, now apply."""
+    oldest = next(iter(statements.values()), None) or {}
+    return values | {name: value for name, value in oldest.items() if not value.keeps}
 
 
 def keeps_all_of(value: StatedValue | None, other: StatedValue | None) -> bool:
@@ -39,17 +59,56 @@ def keeps_all_of(value: StatedValue | None, other: StatedValue | None) -> bool:
     return keeps_as_much(value.keeps, value.default_keeps if other is None else other.keeps)
 
 
-def _next_value(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
+def _with_first_profile(
+    name: str, value: StatedValue | None, before: Statements, after: Statements
+) -> StatedValue | None:
     for node_id, stated in after.items():
         if stated is not None and node_id in before and before[node_id] is None:
             value = _after_upgrade(value, stated.get(name), node_id, before)
+    return value
 
-    # Only a change in what is stated lets a value keep less. A restored cluster relies on that.
+
+def _by_edit(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
+    """The rule from `Feature.EDITED_SETTINGS` on: only an edit lets a value keep less."""
+    old = _stated_values(name, before)
+    new = _stated_values(name, after)
+    edit = _find_edit(name, before, after)
+
+    if new and not new[0].keeps:
+        if edit is not None:
+            return edit.new
+        is_withdrawn = value in old and value not in new
+        return new[0] if is_withdrawn else value
+
+    if edit is not None:
+        was_in_effect = edit.old is not None and _meaning(edit.old) == _meaning(value)
+        keeping_most = [each for each in new if all(keeps_all_of(each, other) for other in new)]
+        if keeping_most and (was_in_effect or _agreed_meaning(new, len(after)) is not None):
+            return keeping_most[0]
+    return _never_less(value, old, new)
+
+
+def _find_edit(name: str, before: Statements, after: Statements) -> _Edit | None:
+    for node_id, stated in after.items():
+        former = before.get(node_id)
+        if former is None or stated is None or name not in stated:
+            continue
+        if _meaning(stated[name]) != _meaning(former.get(name)):
+            return _Edit(former.get(name), stated[name])
+    return None
+
+
+def _by_agreement(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
+    """The rule before `Feature.EDITED_SETTINGS`: a value applies when all members come to state it."""
     old = _stated_values(name, before)
     new = _stated_values(name, after)
     agreed = _agreed_meaning(new, len(after))
     if agreed is not None and agreed != _agreed_meaning(old, len(before)):
         return new[0]
+    return _never_less(value, old, new)
+
+
+def _never_less(value: StatedValue | None, old: list[StatedValue], new: list[StatedValue]) -> StatedValue | None:
     if old and not new and keeps_all_of(None, value):
         return None
 
@@ -86,5 +145,9 @@ def _stated_values(name: str, statements: Statements) -> list[StatedValue]:
 
 def _agreed_meaning(values: Sequence[StatedValue], member_count: int) -> object:
     """What all members state, however they spell it. None if they don't agree."""
-    meanings = {tuple(value.keeps) or value.text for value in values}
+    meanings = set(map(_meaning, values))
     return meanings.pop() if len(values) == member_count and len(meanings) == 1 else None
+
+
+def _meaning(value: StatedValue | None) -> object:
+    return None if value is None else tuple(value.keeps) or value.text

@@ -7,7 +7,7 @@ topic config is INVALID_CONFIG (KAFKA-13609). Deleting an unset config succeeds,
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -156,7 +156,10 @@ class ConfigPlanner:
         name = str(self._node_id) if is_this_node(alteration.resource_name, self._node_id) else ALL_NODES
         present = self._image.node_configs.get(name, {})
         values = {change.name: self._node_value(change, present) for change in alteration.changes}
-        return _command(ResourceType.BROKER, name, values, present, alteration.is_whole)
+
+        # A reset for all nodes also drops the values of removed nodes, which no resource has any more.
+        contended = values.keys() & self._image.contenders.keys() if name == ALL_NODES else ()
+        return _command(ResourceType.BROKER, name, values, {*present, *contended}, alteration.is_whole)
 
     def _node_value(self, change: Change, present: Mapping[str, str]) -> str | None:
         if change.operation == Operation.DELETE:
@@ -263,9 +266,9 @@ def _edit_list(change: Change, before: str) -> str:
 
 
 def _command(
-    kind: ResourceType, name: str, values: Mapping[str, str | None], present: Mapping[str, str], is_whole: bool
+    kind: ResourceType, name: str, values: Mapping[str, str | None], present: Collection[str], is_whole: bool
 ) -> SetConfigs:
-    """Build the command. ``present`` holds the current configs, so that unset ones needn't be removed."""
+    """Build the command. ``present`` names the current configs, so that unset ones needn't be removed."""
     removed = {other: None for other in present if is_whole and other not in values}
     changed = {**values, **removed}
     return SetConfigs(

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.cluster_values import statements_of
-from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, Settings
+from walrusmq.broker.metadata.commands import ALL_NODES
+from walrusmq.broker.metadata.values_in_effect import DATA_SETTINGS, clusters_text, meaning_of, run_time_texts
+from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, SETTINGS, Settings
 from walrusmq.broker.settings.sources import Source
+from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS
 from walrusmq.findings.finding import Finding, warning
 from walrusmq.findings.wording import command
 
@@ -16,34 +19,71 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_state import ImageState
 
 
-def unapplied_values(node_id: int, settings: Settings) -> Iterator[Finding]:
-    """Report the values that this node states in vain, because the cluster has another."""
-    for name in settings.from_cluster:
-        if settings.is_stated(name) and settings.source(name) is Source.CLUSTER:
-            own = settings.value_at_start(name)
-            what = (
-                f"node {node_id} has {_pair(name, own)}, but the cluster's {_pair(name, settings.value(name))} applies"
-            )
-            yield warning(what, f"to apply the node's value, {_how_to_apply(name, own)}")
+def of_node(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """All that a node both logs and reports about itself."""
+    yield from unapplied_values(node_id, image, settings)
+    yield from contended_values(node_id, image, settings)
+    yield from omissions(node_id, image, settings)
+    yield from awaited_capabilities(node_id, image)
 
 
-def overridden_values(settings: Settings) -> Iterator[str]:
-    """Describe the stated cluster settings that `walrusmq node set` or an admin client has replaced."""
-    for name in sorted(CLUSTER_SETTINGS.keys() & (settings.for_all_nodes | settings.for_this_node).keys()):
+def unapplied_values(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """Report the values that this node states in vain, whatever overrides them."""
+    replaced = settings.from_cluster | settings.for_all_nodes | settings.for_this_node
+    for name in sorted(replaced.keys() & SETTINGS.keys()):
         own = settings.value_at_start(name)
-        if settings.is_stated(name) and own != settings.value(name):
-            applied = _pair(name, settings.value(name))
-            yield f"this node has {_pair(name, own)}, but {applied} was {settings.origin(name)}"
+        applied = settings.value(name)
+        measure = SETTINGS[name].keeps or SETTINGS[name].render
+        if not settings.is_stated(name) or measure(own) == measure(applied):
+            continue
+
+        rival = f"{_pair(name, applied)} was set at run time"
+        if settings.source(name) is Source.CLUSTER:
+            rival = f"the cluster's {_pair(name, applied)} applies"
+
+        steps = [_how_to_edit(name, own, image)] if name in settings.from_cluster else []
+        steps += _how_to_reset(name, node_id, image)
+        what = f"node {node_id} has {_pair(name, own)}, but {rival}"
+        yield warning(what, f"to apply the node's value, {', and '.join(steps)}")
 
 
-def unstated_values(image: ImageState, settings: Settings) -> Iterator[Finding]:
+def contended_values(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """Report a data setting that was set for this node in vain, or that applies here but was set for another."""
+    own = image.node_configs.get(str(node_id), {})
+    for name in sorted(image.contenders.keys() & DATA_SETTINGS):
+        applied = _pair(name, settings.value(name))
+        if name in own and meaning_of(name, own[name]) != meaning_of(name, settings.text(name) or ""):
+            what = f"{name} was set for node {node_id} at run time, but {applied} keeps more, and applies on all nodes"
+            yield warning(what, "to apply the node's value, set it for each broker with an admin client")
+        elif name not in own and name in settings.for_this_node:
+            what = f"{applied} was set for a single node at run time, and applies on all nodes"
+            yield warning(what, f"to undo that, {', and '.join(_how_to_reset(name, node_id, image))}")
+
+
+def unstated_values(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
     """Report the cluster's values that have stayed, although no member states them any more."""
-    stated = {name for values in statements_of(image.nodes).values() for name in values or ()}
-    for name, value in settings.from_cluster.items():
-        default = CLUSTER_SETTINGS[name].default
-        if name not in stated and value != default and settings.source(name) is Source.CLUSTER:
-            what = f"the cluster keeps {_pair(name, value)}, although no node was started with it"
-            yield warning(what, f"to return to the default, {_how_to_apply(name, default)}")
+    for name in _unstated_names(image, settings):
+        what = f"the cluster keeps {_pair(name, settings.value(name))}, although no node was started with it"
+        steps = [_how_to_edit(name, SETTINGS[name].default, image), *_how_to_reset(name, node_id, image)]
+        yield warning(what, f"to return to the default, {', and '.join(steps)}")
+
+
+def omissions(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """Report what this node had in its previous run, and may have been started without by mistake."""
+    node = image.nodes.get(node_id)
+    if node is None or node.profile is None or node.former_profile is None:
+        return
+
+    advice = "restart it with its former settings. If you meant this, the warning ends at its next restart"
+    if lost := [name for name in node.former_profile.protections if name in node.profile.absent_protections]:
+        yield warning(f"node {node_id} has lost protections in its last restart: {'; '.join(lost)}", advice)
+
+    # A limit returns to its default while a long retention stays. Nobody has asked for that mix.
+    kept = ", ".join(_pair(name, settings.value(name)) for name in _unstated_names(image, settings))
+    for former in node.former_profile.settings:
+        if kept and former.keeps < former.default_keeps and settings.source(former.name) is Source.DEFAULT:
+            what = f"node {node_id} has lost {former.name}={former.text} in its last restart, while {kept} stays"
+            yield warning(what, advice)
 
 
 def awaited_capabilities(node_id: int, image: ImageState) -> Iterator[Finding]:
@@ -77,12 +117,63 @@ def compare_capabilities(image: ImageState) -> dict[str, dict[int, str | None]]:
     return values
 
 
+def differing_values(image: ImageState) -> Iterator[Finding]:
+    """Report each cluster setting whose value in effect depends on the node."""
+    for name, by_node in compare_values(image).items():
+        if len(set(by_node.values())) > 1:
+            advice = f"give all nodes the same value. {command('node get', name)} compares them"
+            yield warning(f"nodes differ in {name}", advice)
+
+
+def compare_values(image: ImageState) -> dict[str, dict[int, Any]]:
+    """For each cluster setting that is given anywhere, what its value in effect means on each member."""
+    of_cluster = {name: value.text for name, value in image.cluster_values.items()}
+    for_all = image.node_configs.get(ALL_NODES, {})
+    given = {}
+    for node_id, stated in statements_of(image.nodes).items():
+        if stated is not None:
+            own = {name: value.text for name, value in stated.items() if not value.keeps}
+            given[node_id] = of_cluster | own | for_all | run_time_texts(image, node_id)
+
+    compared = {}
+    for name in sorted(CLUSTER_SETTINGS.keys() & set().union(*given.values())):
+        default = EFFECTIVE_DEFAULTS.get(name) or meaning_of(name, clusters_text(image, name))
+        compared[name] = {
+            node_id: meaning_of(name, texts[name]) if name in texts else default for node_id, texts in given.items()
+        }
+    return compared
+
+
+def _unstated_names(image: ImageState, settings: Settings) -> list[str]:
+    stated = {name for values in statements_of(image.nodes).values() for name in values or ()}
+    return [
+        name
+        for name, value in settings.from_cluster.items()
+        if name not in stated and value != SETTINGS[name].default and settings.source(name) is Source.CLUSTER
+    ]
+
+
 def _pair(name: str, value: object) -> str:
-    return f"{name}={CLUSTER_SETTINGS[name].render(value) or '(empty)'}"
+    return f"{name}={SETTINGS[name].render(value) or '(empty)'}"
 
 
-def _how_to_apply(name: str, value: object) -> str:
-    setting = CLUSTER_SETTINGS[name]
-    if setting.is_changeable:
-        return f"run {command('node set', name, setting.type.render(value))}"
+def _how_to_edit(name: str, value: object, image: ImageState) -> str:
+    """How to make a value the cluster's. `walrusmq node set` would be quicker, but would defeat all later edits."""
+    wanted = meaning_of(name, SETTINGS[name].render(value) or "")
+    statements = statements_of(image.nodes).values()
+    if all(stated and name in stated and meaning_of(name, stated[name].text) == wanted for stated in statements):
+        present = clusters_text(image, name) or "(empty)"
+        return f"restart it with {name}={present}, then with {_pair(name, value)}"
     return f"start all nodes with {_pair(name, value)}"
+
+
+def _how_to_reset(name: str, node_id: int, image: ImageState) -> list[str]:
+    """The steps that remove each run-time value that counts on a node."""
+    is_contended = name in image.contenders and name in DATA_SETTINGS
+    counting = map(str, image.nodes if is_contended else [node_id])
+    holders = [each for each in counting if name in image.node_configs.get(each, {})]
+
+    steps = [f"delete that config of broker {', '.join(holders)} with an admin client"] if holders else []
+    if name in image.node_configs.get(ALL_NODES, {}) or (is_contended and not holders):
+        steps.append(f"run {command('node set', name, '--reset')}")
+    return steps

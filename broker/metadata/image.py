@@ -13,7 +13,6 @@ from typing import Any
 
 from walrusmq.broker.metadata.appliers import APPLIERS
 from walrusmq.broker.metadata.changes import ImageReplaced, MetadataChange, Subscriber
-from walrusmq.broker.metadata.cluster_values import Values
 from walrusmq.broker.metadata.command_encoding import (
     UnreadableCommand,
     decode_command,
@@ -134,6 +133,7 @@ class ClusterImage(ImageState):
         """An applier may work in steps, as long as only its last one changes the image."""
         assert index > self.applied_index, "commands are applied once, in their order"
         old_values = self.cluster_values
+        old_contenders = self.contenders
         try:
             if isinstance(command, CommandBatch):
                 return self._apply_batch(index, command)
@@ -146,13 +146,13 @@ class ClusterImage(ImageState):
 
         self.applied_index = index
         self._notify(index, command, result)
-        if self.cluster_values != old_values or isinstance(command, SetProfile):
-            self._notify_of_settings(index, old_values)
+        if self.cluster_values != old_values or self.contenders != old_contenders or isinstance(command, SetProfile):
+            self._notify_of_settings(index, {*old_values, *old_contenders})
         return result
 
-    def _notify_of_settings(self, index: int, old_values: Values) -> None:
+    def _notify_of_settings(self, index: int, old_names: set[str]) -> None:
         """To subscribers, new cluster values are a change of all nodes' configs. They read the values elsewhere."""
-        names = sorted(old_values.keys() | self.cluster_values.keys())
+        names = sorted(old_names.union(self.cluster_values, self.contenders))
         configs = [NamedValue(name=name, value=None) for name in names]
         self._notify(index, SetConfigs(resource_type=ResourceType.BROKER, name=ALL_NODES, configs=configs), None)
 
@@ -235,6 +235,7 @@ class ClusterImage(ImageState):
         self.topics_by_name = {topic.name: topic for topic in decoded.topics}
         self.node_configs = decoded.node_configs
         self.cluster_values = decoded.cluster_values
+        self.contenders = decoded.contenders
         self.group_configs = decoded.group_configs
         self.metrics_configs = decoded.metrics_configs
         self.users = decoded.users

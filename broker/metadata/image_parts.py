@@ -49,6 +49,8 @@ class NodeImage:
     """Two incarnations: the last that reported a data `Loss` of either kind, and the last that reported `Loss.ANY`."""
     profile: NodeProfile | None = None
     """None until the node has sent it at a level with `Feature.CLUSTER_SETTINGS`."""
+    former_profile: NodeProfile | None = field(default=None, compare=False, repr=False)
+    """That of its previous run, only for warnings. Snapshots don't have it."""
     awaited: tuple[str, ...] = ()
     """The capabilities that a new node needs before it gets partitions to lead."""
     is_stopping: bool = False

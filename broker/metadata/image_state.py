@@ -60,6 +60,8 @@ class ImageState:
         """
         self.node_configs: dict[str, dict[str, str]] = {}
         """Configs by node id as a string. The key "" holds those for all nodes."""
+        self.contenders: dict[str, tuple[str | None, ...]] = {}
+        """By the name of each setting that was set for single nodes: see ``contenders.py``."""
         self.cluster_values: dict[str, StatedValue] = {}
         """The cluster's value of each setting, or none for the built-in default. It is replaced, and never changed."""
         self.group_configs: dict[str, dict[str, str]] = {}

@@ -8,9 +8,10 @@ from itertools import cycle
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.capabilities import release_capable_nodes
-from walrusmq.broker.metadata.cluster_values import next_values, statements_of
+from walrusmq.broker.metadata.cluster_values import statements_of
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
+from walrusmq.broker.metadata.contenders import follow_members
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
@@ -87,7 +88,7 @@ def forget_node(image: ImageState, index: int, node_id: int) -> None:
     if node is not None and image.supports(Feature.SIZED_BALANCING):
         image.pending_balance = image.pending_balance.after_removal(index, node)
 
-    image.cluster_values = next_values(image.cluster_values, statements, statements_of(image.nodes))
+    follow_members(image, statements)
     release_capable_nodes(image)
 
     image.node_configs.pop(str(node_id), None)

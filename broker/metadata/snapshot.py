@@ -11,7 +11,7 @@ import io
 import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import Acls, SavedAcl, loaded_acls, saved_acls
@@ -233,6 +233,7 @@ class SavedImage:
     successions: list[SavedSuccession] = field(Array(SavedSuccession), "8+", tag=11, ignorable=True)
     vacancies: list[SavedVacancy] = field(Array(SavedVacancy), "8+", tag=12, ignorable=True)
     cluster_values: list[StatedValue] = field(Array(StatedValue), "8+", tag=20, ignorable=True)
+    contenders: list[NamedValue] = field(Array(NamedValue), "8+", tag=21, ignorable=True)
 
 
 class DecodedImage(NamedTuple):
@@ -247,6 +248,7 @@ class DecodedImage(NamedTuple):
     topics: list[TopicImage]
     node_configs: dict[str, dict[str, str]]
     cluster_values: dict[str, StatedValue]
+    contenders: dict[str, tuple[str | None, ...]]
     group_configs: dict[str, dict[str, str]]
     metrics_configs: dict[str, dict[str, str]]
     removed_nodes: list[int]
@@ -301,6 +303,7 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
             SavedConfigs(name=name, configs=_saved_configs(configs)) for name, configs in image.node_configs.items()
         ],
         cluster_values=list(image.cluster_values.values()),
+        contenders=[NamedValue(name=name, value=text) for name, texts in image.contenders.items() for text in texts],
         group_configs=group_configs,
         metrics_configs=[
             SavedConfigs(name=name, configs=_saved_configs(configs)) for name, configs in image.metrics_configs.items()
@@ -416,6 +419,7 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         topics=topics,
         node_configs={resource.name: _configs(resource.configs) for resource in saved.node_configs},
         cluster_values={value.name: value for value in saved.cluster_values},
+        contenders=_contenders(saved.contenders),
         group_configs=group_configs,
         metrics_configs={resource.name: _configs(resource.configs) for resource in saved.metrics_configs},
         removed_nodes=saved.removed_nodes,
@@ -456,6 +460,11 @@ def _saved_node(node: NodeImage) -> SavedNode:
         profile=node.profile,
         awaited=list(node.awaited),
     )
+
+
+def _contenders(saved: list[NamedValue]) -> dict[str, tuple[str | None, ...]]:
+    by_name = groupby(saved, key=lambda contender: contender.name)
+    return {name: tuple(contender.value for contender in group) for name, group in by_name}
 
 
 def _node(saved: SavedNode) -> NodeImage:

@@ -102,9 +102,9 @@ def _nodes_up(node: Services) -> dict[tuple[str, ...], float]:
 
 
 def _differences(node: Services) -> dict[tuple[str, ...], float]:
-    from walrusmq.broker.metadata.differences import compare_capabilities
+    from walrusmq.broker.metadata.differences import compare_capabilities, compare_values
 
-    compared = compare_capabilities(node.image)
+    compared = compare_capabilities(node.image) | compare_values(node.image)
     return {(name,): int(len(set(by_node.values())) > 1) for name, by_node in compared.items()}
 
 

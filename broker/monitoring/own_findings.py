@@ -104,9 +104,9 @@ def held_back_level(node: Subject) -> Iterator[Finding]:
 
 
 def differing_settings(node: Subject) -> Iterator[Finding]:
-    """Report this node's settings that don't apply, and the capabilities in which the members differ."""
-    yield from differences.unapplied_values(node.node_id, node.services.settings)
-    yield from differences.awaited_capabilities(node.node_id, node.services.image)
+    """Report this node's settings that don't apply or were left out, and those in which the members differ."""
+    yield from differences.of_node(node.node_id, node.services.image, node.services.settings)
+    yield from differences.differing_values(node.services.image)
     yield from differences.differing_capabilities(node.services.image)
 
 

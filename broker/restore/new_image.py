@@ -91,6 +91,7 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Or
     )
     image.nodes = {node_id: node}
     image.removed_nodes = set()
+    image.pending_balance = image.pending_balance._replace(successions=())  # the heirs are gone too
     image.deleted_topics = {}
     image.node_configs = {name: configs for name, configs in image.node_configs.items() if name == ALL_NODES}
 

@@ -173,22 +173,25 @@ def is_this_node(name: str, node_id: int) -> bool:
 def _setting_row(setting: Setting, settings: Settings, known: str | None) -> ConfigRow:
     """``known``: the value that the node chose for a setting that is unset."""
     synonyms = node_synonyms(setting.name, settings)
-    value = synonyms[0].value if synonyms else known
-    source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
-
     if setting.name in settings.from_cluster:
         synonyms = tuple(_beside_clusters_value(synonyms, setting, settings))
+
+    value = synonyms[0].value if synonyms else known
+    source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
     return _row(setting, settings, value, source, synonyms)
 
 
-def _beside_clusters_value(synonyms: Iterable[Synonym], setting: Setting, settings: Settings) -> Iterator[Synonym]:
-    """Tell the cluster's value by its name from the node's own, which comes last."""
-    for synonym in synonyms:
-        yield synonym._replace(name=CLUSTER_SYNONYM) if synonym.source is ConfigSource.NODE_AT_START else synonym
+def _beside_clusters_value(synonyms: tuple[Synonym, ...], setting: Setting, settings: Settings) -> Iterator[Synonym]:
+    """Tell the cluster's value by its name from the node's own, which follows it. The sources stay in Kafka's order."""
+    at_start = ConfigSource.NODE_AT_START
+    is_stated = settings.is_stated(setting.name)
 
-    if settings.is_stated(setting.name):
-        overruled = setting.render(settings.value_at_start(setting.name))
-        yield Synonym(setting.name, overruled, ConfigSource.NODE_AT_START)
+    yield from (synonym for synonym in synonyms if synonym.source < at_start)
+    if is_stated or any(synonym.source is at_start for synonym in synonyms):
+        yield Synonym(CLUSTER_SYNONYM, setting.render(settings.from_cluster[setting.name]), at_start)
+    if is_stated:
+        yield Synonym(setting.name, setting.render(settings.value_at_start(setting.name)), at_start)
+    yield from (synonym for synonym in synonyms if synonym.source > at_start)
 
 
 def _row(

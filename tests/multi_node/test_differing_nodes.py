@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -55,10 +56,13 @@ def test_the_commands_show_what_applies_and_no_secret(nodes, run):
     assert SECRET not in shown + run("node get --all --json")
     assert "did you mean log.retention.ms?" in run("node get log.retension.ms")
 
-    advice = "node set log.retention.ms 3600000"
-    assert advice in run("doctor")
-    run(advice)
-    eventually(lambda: advice not in run("doctor"))
+    report = run("doctor")
+    assert "start all nodes with log.retention.ms=3600000" in report
+    assert report.count("nodes differ in num.partitions") == 1
+    assert "num.partitions 2 3" in run(re.search(r"`walrusmq (node get num\.partitions)", report)[1])
+
+    run("node set log.retention.ms 3600000")
+    eventually(lambda: "node 1 has log.retention.ms=-1, but" in run("doctor"))
     (topic,) = json.loads(run("topics describe t --json"))
     assert topic["retention"]["retention.ms"] == {"value": "3600000", "source": "node set"}
 
@@ -68,6 +72,35 @@ def test_the_commands_show_what_applies_and_no_secret(nodes, run):
     shown = run("node get")
     assert "num.partitions 3 2 the cluster's value" in shown
     assert "log.retention.ms 2,3 3600000 node set" in shown
+
+    run(re.search(r"`walrusmq (node set .*?--reset)", run("doctor"))[1])
+    eventually(lambda: "retention: forever" in run("topics describe t"))
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["remove", "recover"])
+def test_at_level_9_the_retention_outlives_the_node_that_stated_it(tmp_path, capsys, is_lost):
+    with patient_cluster(tmp_path, 0, settings={"feature.level.max": 9}) as nodes:
+        nodes.add({"log.retention.ms": "forever"})
+        nodes.add({"log.retention.ms": "1h"})
+        founder, newer = nodes.nodes.values()
+
+        def retention():
+            capsys.readouterr()
+            main(["node", "get", "log.retention.ms", "--json", "-b", newer.bootstrap])
+            return json.loads(capsys.readouterr().out)["log.retention.ms"]["values"][0]["value"]
+
+        if is_lost:
+            founder.kill()
+            newer.kill()
+            assert main(["node", "recover", "--data-dir", str(newer.data), "--lost", "1", "--yes"]) == 0
+            newer.start()
+        else:
+            assert main(["node", "remove", "1", "-b", newer.bootstrap]) == 0
+        assert retention() == "-1"
+
+        advice = re.findall(r"`walrusmq (node set .*?)`", newer.log_text())[-1]
+        assert main([*advice.split(), "-b", newer.bootstrap]) == 0
+        assert retention() == "3600000"
 
 
 def on_a_terminal(line, typed):

@@ -25,6 +25,7 @@ from walrusmq.broker.metadata.profiles import SetProfile
 from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.settings import SETTINGS, Settings
+from walrusmq.broker.settings.config_rows import describe_node, select
 from walrusmq.broker.settings.scopes import Scope
 
 RETENTION = "log.retention.ms"
@@ -74,8 +75,8 @@ class Members:
         profile.capabilities = [each for each in profile.capabilities if each.name != without]
         self.apply(RegisterNode(node_id=node_id, profile=profile))
 
-    def upgrade(self, order):
-        self.apply(SetFeatureLevel(level=9))
+    def upgrade(self, order, level=10):
+        self.apply(SetFeatureLevel(level=level))
         for node_id in order:
             self.about(SetProfile, node_id, profile=profile_of(self.settings[node_id]))
 
@@ -90,13 +91,16 @@ class Members:
 
     def advice(self, node_id):
         settings = self.settings[node_id]
-        found = *differences.unapplied_values(node_id, settings), *differences.unstated_values(self.image, settings)
+        found = (
+            *differences.of_node(node_id, self.image, settings),
+            *differences.unstated_values(node_id, self.image, settings),
+        )
         return " ".join(finding.advice for finding in found)
 
 
-def founded(founder, *others):
+def founded(founder, *others, level=10):
     members = Members(founder)
-    members.upgrade([1])
+    members.upgrade([1], level)
     for node_id, given in enumerate(others, 2):
         members.start(node_id, given)
     return members
@@ -118,7 +122,7 @@ def test_the_founders_hour_applies_to_nodes_that_state_nothing():
 def test_a_new_nodes_hour_gets_only_a_warning():
     members = founded({}, {}, HOUR)
     assert members.all_use(WEEK)
-    assert "`walrusmq node set log.retention.ms 3600000`" in members.advice(3)
+    assert "start all nodes with log.retention.ms=3600000" in members.advice(3)
 
 
 def test_a_single_node_keeps_the_forever_that_it_has_forgotten_and_warns_at_each_start():
@@ -126,7 +130,7 @@ def test_a_single_node_keeps_the_forever_that_it_has_forgotten_and_warns_at_each
     for _ in range(2):
         members.start(1, {})
         assert members.all_use(FOREVER)
-        assert "`walrusmq node set log.retention.ms 604800000`" in members.advice(1)
+        assert "start all nodes with log.retention.ms=604800000" in members.advice(1)
 
 
 def test_a_single_node_without_its_hour_returns_to_the_default():
@@ -136,6 +140,7 @@ def test_a_single_node_without_its_hour_returns_to_the_default():
     assert not members.advice(1)
 
 
+@pytest.mark.parametrize("level", [9, 10])
 @pytest.mark.parametrize("order", list(permutations([1, 2, 3])))
 @pytest.mark.parametrize(
     ("name", "texts", "expected"),
@@ -149,9 +154,9 @@ def test_a_single_node_without_its_hour_returns_to_the_default():
         ("num.partitions", (None, "5", "5"), "1"),
     ],
 )
-def test_an_upgrade_takes_the_value_that_keeps_most_or_else_the_oldest_members(order, name, texts, expected):
+def test_an_upgrade_takes_the_value_that_keeps_most_or_else_the_oldest_members(level, order, name, texts, expected):
     members = Members(*({name: text} if text else {} for text in texts))
-    members.upgrade(order)
+    members.upgrade(order, level)
     members.start(4, {})
     assert members.texts(name)[-1] == expected
 
@@ -200,6 +205,46 @@ def test_a_value_from_run_time_wins_until_it_is_reset():
         members.apply(SetConfigs(resource_type=ResourceType.BROKER, configs=[NamedValue(name=RETENTION, value=text)]))
         assert members.all_use(expected)
         assert bool(members.advice(2)) == (text is None)
+
+
+def test_the_latest_edit_of_a_value_that_deletes_nothing_reaches_the_silent_nodes():
+    members = founded({"num.partitions": 2}, {}, {})
+    for node_id, count, expected in ((1, 8, "888"), (2, 5, "855"), (1, 8, "855"), (4, 3, "8553"), (2, None, "8883")):
+        members.start(node_id, {"num.partitions": count} if count else {})
+        assert members.texts("num.partitions") == list(expected)
+
+        found = [finding.what for finding in differences.differing_values(members.image)]
+        assert found == ([] if expected == "888" else ["nodes differ in num.partitions"])
+
+
+@pytest.mark.parametrize(("name", "differs"), [("num.partitions", False), ("min.insync.replicas", True)])
+def test_a_stated_default_is_a_difference_only_if_the_real_default_depends_on_the_cluster(name, differs):
+    assert any(differences.differing_values(founded({}, {name: 1}).image)) == differs
+
+
+def test_an_edit_that_level_9_has_ignored_applies_after_the_upgrade_unless_it_deletes():
+    members = founded({"num.partitions": 2} | FOREVER, {}, level=9)
+    members.start(1, {"num.partitions": 8} | HOUR)
+    assert members.texts("num.partitions") == ["8", "2"]
+
+    members.apply(SetFeatureLevel(level=10))
+    assert members.all_use({"num.partitions": "8"} | FOREVER)
+
+
+@pytest.mark.parametrize("name", ["message.max.bytes", "slow.request.ms"])
+def test_a_value_for_one_node_that_deletes_nothing_stays_there_and_is_named(name):
+    members = founded({name: 5000}, {name: 5000})
+    members.apply(SetConfigs(resource_type=ResourceType.BROKER, name="2", configs=[NamedValue(name=name, value="7")]))
+    assert members.texts(name) == ["5000", "7"]
+    assert not members.advice(1)
+    assert members.advice(2) == "to apply the node's value, delete that config of broker 2 with an admin client"
+
+
+def test_an_overruled_value_is_listed_between_the_clusters_and_the_default():
+    rows = describe_node(2, "", founded({}, HOUR).settings[2], ("localhost", 9092))
+    (row,) = select(rows, [RETENTION])
+    assert [synonym[1:] for synonym in row.synonyms] == [("604800000", 4), ("3600000", 4), ("604800000", 5)]
+    assert (row.value, row.source) == ("604800000", 4)
 
 
 def test_no_secret_reaches_the_metadata():

@@ -10,6 +10,8 @@ from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.cluster.errors import JoinRefused
+from walrusmq.broker.metadata import differences
+from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions.deletion_log import MAX_LINES_OF_TOPIC
 
 
@@ -40,7 +42,7 @@ async def test_a_new_leader_keeps_the_founders_history(tmp_path, caplog, given):
             await roll([one, two], "ledger", 2)
             assert await start_after_retention(two) == 0
 
-    assert ("`walrusmq node set log.retention.ms 3600000`" in caplog.text) == bool(given)
+    assert ("with log.retention.ms=3600000" in caplog.text) == bool(given)
 
 
 async def test_a_restart_deletes_more_only_if_it_says_so(tmp_path, caplog):
@@ -56,6 +58,28 @@ async def test_a_restart_deletes_more_only_if_it_says_so(tmp_path, caplog):
     async with running_node(tmp_path, log_retention_ms="7d") as node:
         assert await start_after_retention(node) == 2
     assert "ledger-0: retention deleted offsets 0 to 1, because log.retention.ms is 604800000 (flag" in caplog.text
+
+
+async def test_a_restart_without_its_settings_names_the_lost_logins_and_limits_once(tmp_path, caplog):
+    given = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "log_retention_ms": "forever", "log_retention_bytes": 5000}
+    found = []
+    for settings in (given, {}, given, {}, {}):
+        async with running_node(tmp_path, **settings) as node:
+            found.append([finding.what for finding in differences.of_node(1, node.image, node.settings)])
+
+    lost = [
+        "node 1 has lost protections in its last restart: listeners with logins",
+        "node 1 has lost log.retention.bytes=5000 in its last restart, while log.retention.ms=-1 stays",
+    ]
+    assert found == [[], lost, [], lost, []]
+    assert all(caplog.text.count(line) == 2 for line in lost)
+
+
+async def test_a_leader_follows_a_retention_that_is_set_for_another_node(tmp_path):
+    async with running_node(tmp_path / "1", **LONG_LEASES) as one, joining(tmp_path / "2", one):
+        forever = NamedValue(name="log.retention.ms", value="-1")
+        await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="2", configs=[forever]))
+        assert one.settings.log_retention_ms == -1
 
 
 async def test_deletions_are_logged_within_a_budget(tmp_path, caplog, monkeypatch):

@@ -66,24 +66,29 @@ class SettingsWorld(BrokerWorld):
         self._expired_until_us |= dict.fromkeys(self._expired_topics(), self.events.now_us)
 
         if isinstance(command, RegisterNode):
-            self._stated_ms[command.node_id] = self._given_ms[self.machine_at(command.listeners[0].host)]
-            self._decide()
+            new_ms = self._given_ms[self.machine_at(command.listeners[0].host)]
+            old_ms = self._stated_ms.get(command.node_id, new_ms)
+            is_founder = not self._stated_ms
+            self._stated_ms[command.node_id] = new_ms
+
+            has_say = old_ms == self._retention_ms or set(self._stated_ms.values()) == {new_ms}
+            self._decide(may_keep_less=is_founder or (has_say and new_ms not in (None, old_ms)))
         elif isinstance(command, RemoveNode | UnregisterNode):
             del self._stated_ms[command.node_id]
-            self._decide()
+            self._decide(may_keep_less=False)
         elif isinstance(command, MoveLogStart):
             name = self.checks.image.topics[command.topic_id].name
             if self.events.now_us > self._expired_until_us[name] + IN_FLIGHT_US:
                 self.checks.fail(KEPT, f"{name} lost records with {self._retention_ms} ms, from {self._stated_ms}")
 
-    def _decide(self) -> None:
+    def _decide(self, *, may_keep_less: bool) -> None:
         stated = set(self._stated_ms.values())
         if self._is_upgrading:
             self._retention_ms = min(each or WEEK_MS for each in stated)
         elif stated == {None}:
             self._retention_ms = max(self._retention_ms, WEEK_MS)
-        elif len(stated) == 1:
-            self._retention_ms = stated.pop()
+        elif may_keep_less:
+            self._retention_ms = max(stated - {None})
         else:
             self._retention_ms = max(self._retention_ms, *(stated - {None}))
 

@@ -1,0 +1,84 @@
+"""Works out from the image which value of a cluster setting applies on a node. No I/O.
+
+This uses the table of settings, so it is no part of applying commands.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.metadata.cluster_values import keeps_all_of, next_values, statements_of
+from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.contenders import SHARED
+from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, SETTINGS
+from walrusmq.broker.settings.scopes import keeps_as_much
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image_state import ImageState
+
+DATA_SETTINGS = {name for name, setting in CLUSTER_SETTINGS.items() if setting.keeps is not None}
+
+
+def meaning_of(name: str, text: str) -> Any:
+    """What a value means, however it is spelt: for a data setting, its measure. None if this version can't read it."""
+    setting = SETTINGS[name]
+    try:
+        value = setting.type.parse(text)
+    except ValueError:
+        return None
+    return setting.type.render(value) if setting.keeps is None else tuple(setting.keeps(value))
+
+
+def clusters_text(image: ImageState, name: str) -> str:
+    """The cluster's value, or else the default."""
+    if name in image.cluster_values:
+        return image.cluster_values[name].text
+    return SETTINGS[name].render(SETTINGS[name].default) or ""
+
+
+def run_time_texts(image: ImageState, node_id: int) -> dict[str, str]:
+    """The values that win on one node over those for all nodes. Those that delete data are the same on each."""
+    texts = dict(image.node_configs.get(str(node_id), {}))
+    node = image.nodes.get(node_id)
+    if node is None or node.profile is None:  # the cluster's values don't take it into account yet
+        return texts
+
+    for name in image.contenders.keys() & DATA_SETTINGS:
+        shared = image.node_configs.get(ALL_NODES, {}).get(name, clusters_text(image, name))
+        winner = _keeping_most(name, [shared if text is SHARED else text for text in image.contenders[name]])
+        if winner is None or meaning_of(name, texts.get(name, shared)) == meaning_of(name, winner):
+            continue
+
+        if winner == shared:
+            del texts[name]
+        else:
+            texts[name] = winner
+    return texts
+
+
+def pins_before_removal(image: ImageState, node_id: int) -> Iterator[SetConfigs]:
+    """Yield commands that set those values at run time which a node's removal would lower.
+
+    There are none from `Feature.EDITED_SETTINGS` on. The rule before it can take a removal for an agreement.
+    """
+    before = statements_of(image.nodes)
+    after = {other: stated for other, stated in before.items() if other != node_id}
+
+    for name, value in next_values(image.cluster_values, before, after, image.feature_level).items():
+        can_pin = name in DATA_SETTINGS and SETTINGS[name].is_changeable
+        is_pinned = name in image.node_configs.get(ALL_NODES, {})
+        if can_pin and not is_pinned and not keeps_all_of(value, image.cluster_values.get(name)):
+            pin = NamedValue(name=name, value=clusters_text(image, name))
+            yield SetConfigs(resource_type=ResourceType.BROKER, name=ALL_NODES, configs=[pin])
+
+
+def _keeping_most(name: str, texts: list[str]) -> str | None:
+    """None if this version can read none of them."""
+    measures = {text: measure for text in texts if (measure := meaning_of(name, text)) is not None}
+    for text, measure in measures.items():
+        if all(keeps_as_much(measure, other) for other in measures.values()):
+            return text
+
+    # Only cleanup policies have no order. The empty one keeps all.
+    return "" if measures else None
