@@ -261,9 +261,7 @@ class DataFolder:
                     "put that file back, or give this node another data.dir"
                 )
 
-        others = (name for name in names if name not in HARMLESS_NAMES and not name.startswith("."))
-        foreign = sorted(name for name in others if not SCRIPTS_NAME.fullmatch(name))
-        if foreign:
+        if foreign := sorted(filter(is_foreign, names)):
             raise ForeignFolder(
                 f"{self.path} isn't a data folder: it isn't empty (it holds {foreign[0]}), and has no "
                 f"{IDENTITY_NAME}: give this node a new or empty folder as data.dir, such as "
@@ -395,3 +393,8 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
     if type(lost := stored.get("lost_nodes")) is list:
         identity.lost_nodes = tuple(node_id for node_id in lost if type(node_id) is int)
     return identity
+
+
+def is_foreign(name: str) -> bool:
+    """Whether a file with this name keeps its folder from becoming a new data folder."""
+    return not (name in HARMLESS_NAMES or name.startswith(".") or SCRIPTS_NAME.fullmatch(name))

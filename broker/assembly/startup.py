@@ -10,6 +10,7 @@ import os
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins
+from walrusmq.broker.cluster.closed_ports import check_before_registering
 from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.broker.cluster.late_profile import LateProfile
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
@@ -151,6 +152,7 @@ class Startup:
     async def register(self, addresses: dict[str, HostPort]) -> None:
         """Record this start in the metadata log. The later steps rely on the image having caught up to that entry."""
         await set_aside_if_outvoted(self._parts, self._store, self._outvoted)
+        await check_before_registering(self._parts, addresses)
         await self._cluster.register(addresses)
         record_use(self._urgent_files, self._store.folder)
         await end_draining(self._parts.me, self._parts.image, self._parts.proposer)

@@ -31,7 +31,7 @@ provisioning:
   # - {name: orders, partitions: 6, replicationFactor: 3, config: {retention.ms: 30d}}
   topics: []
 
-# The secret with which nodes authenticate each other. Changing it means stopping all pods at once.
+# The secret with which nodes authenticate each other.
 clusterSecret:
   existingSecret: "" # has the key cluster-secret. Empty: it is generated
   previousSecret: "" # while you change existingSecret: the name of the Secret that was used before

@@ -8,6 +8,7 @@ import ssl
 import sys
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -327,7 +328,7 @@ async def test_a_gateway_asks_for_a_certificate_if_the_listener_that_it_follows_
             assert await gets_in(node)
 
 
-async def test_without_a_ca_a_node_trusts_a_renewed_certificate_but_no_other_key(tmp_path, made):
+async def test_without_a_ca_a_node_trusts_a_renewed_certificate_but_no_other_key(tmp_path, made, monkeypatch):
     dialer = TlsDialer(Credentials(TlsOptions(str(made.node.certificate), str(made.node.key))))
     before = made.node.certificate.read_bytes()
     make_certificates(tmp_path / "tls", renew=True)
@@ -339,6 +340,12 @@ async def test_without_a_ca_a_node_trusts_a_renewed_certificate_but_no_other_key
 
     async with running_node(tmp_path / "renewed", **ONE_PORT, **files(made.node)) as node:
         await dialer.connect(HangUp(), *node.addresses["SSL"])
+
+        expired = SimpleNamespace(not_after_s=1)  # no node would start with such a certificate
+        monkeypatch.setattr("walrusmq.runtime.tls.handshakes.read_certificate", lambda _: expired)
+        with pytest.raises(OSError, match="it has expired"):
+            await dialer.connect(HangUp(), *node.addresses["SSL"])
+
     async with running_node(tmp_path / "other", **ONE_PORT, **files(issue(made, "other"))) as node:
         with pytest.raises(OSError, match="it has another key"):
             await dialer.connect(HangUp(), *node.addresses["SSL"])

@@ -10,6 +10,7 @@ import pytest
 from support.nodes.tls import trusting, write_store
 
 from walrusmq.broker.node import Node
+from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.settings import Settings
 from walrusmq.certificates import make_certificates
 from walrusmq.cli.connecting.client_properties import read_client_properties
@@ -122,3 +123,51 @@ def test_the_advice_on_a_real_jks_file_works_when_followed():
     subprocess.run(command, shell=True, input=b"sesame\n" * 3, check=True)
     Path("store.p12").replace("old.jks")
     assert load(options).own_certificate
+
+
+@pytest.mark.parametrize(
+    ("more", "is_used"),
+    [
+        ({}, True),
+        ({"KAFKA_SSL_TRUSTSTORE_PASSWORD": "wrong"}, False),
+        ({"KAFKA_SSL_TRUSTSTORE_CREDENTIALS": "missing"}, False),
+        ({"KAFKA_LISTENER_NAME_SSL_SSL_TRUSTSTORE_LOCATION": "missing"}, False),
+    ],
+)
+async def test_without_client_certificates_a_truststore_is_used_if_it_opens(more, is_used):
+    variables = {"WALRUS_KAFKA_VARIABLES": "true", "KAFKA_LISTENERS": "SSL://127.0.0.1:0"}
+    settings = Settings.load({}, variables | OF_ONE_LISTENER | more)
+    encryption = Encryption(settings)
+    encryption.start()
+    await encryption.stop()
+
+    assert encryption.for_clients["SSL"].loaded.has_own_ca == is_used
+    assert any("isn't used" in line for _, line in settings.notes) != is_used
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not all(map(shutil.which, ("keytool", "openssl"))), reason="needs keytool and openssl")
+def test_as_in_java_a_named_ca_beside_a_key_is_trusted_only_once_keytool_has_imported_it(made):
+    export = "openssl pkcs12 -export -in tls/node.pem -inkey tls/node.key -certfile tls/ca.pem -name node -caname root"
+    subprocess.run([*export.split(), "-out", "both.p12", "-passout", "pass:barley"], check=True)
+    options = TlsOptions("keys.jks", None, "sesame", "both.p12", "required", ca_password="barley")
+    alice = trusting(made, made.clients["alice"])
+    assert not admits(load(options), alice)
+
+    trust = "keytool -importcert -noprompt -alias ca -file tls/ca.pem -keystore both.p12 -storepass barley"
+    subprocess.run(trust.split(), check=True)
+    assert admits(load(options), alice)
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("error")
+@pytest.mark.skipif(shutil.which("keytool") is None, reason="needs Java's keytool")
+def test_a_dsa_key_is_not_blamed_on_the_password_and_the_advice_works():
+    def load_new(algorithm):
+        create = f"keytool -genkeypair -keyalg {algorithm} -dname CN=node -keystore {algorithm}.p12 -storepass sesame"
+        subprocess.run(create.split(), check=True)
+        return load(TlsOptions(f"{algorithm}.p12", key_password="sesame"))
+
+    with pytest.raises(BadCredentials, match=r"DSA.* -keyalg RSA"):
+        load_new("DSA")
+    assert load_new("RSA").own_certificate

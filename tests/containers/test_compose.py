@@ -9,16 +9,21 @@ import shutil
 import subprocess
 import uuid
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import docker
+import httpx
 import pytest
 import yaml
 from docker.models.containers import Container
+from support.clients.application import Application
 from support.external import isolation
 from support.external.containers import has_all_replicas, run, wait_for_series
 from support.processes.broker_process import free_port
+from support.processes.pages import Terminal, snippets
 from support.seeds import soak_only
+from support.waiting import PATIENCE_S
 
 from benchmarks.containers import CheckedTraffic, until
 
@@ -197,3 +202,97 @@ def test_records_are_read_from_the_object_store_of_the_example(
 
     until(is_only_stored)
     assert run(node, "walrusmq", "consume", "greetings") == "hello\n"
+
+
+def as_variables(toml: str) -> dict[str, str]:
+    """A step of the securing recipe, as the page says to write it for Compose."""
+    pairs = re.findall(r'(?m)^(\S+) = "?(.*?)"?$', toml.replace("127.0.0.1", "0.0.0.0"))
+    return {f"WALRUS_{name.upper().replace('.', '_')}": text for name, text in pairs}
+
+
+@pytest.mark.soak
+def test_the_securing_recipe_refuses_no_client_of_the_nodes_the_gateway_or_the_registry(
+    compose: Callable[..., str], engine: docker.DockerClient, tmp_path: Path
+) -> None:
+    *_, prepare, grant = snippets("docs/logins.md")
+    both_ways, closed, _ = map(as_variables, snippets("docs/logins.md", "toml"))
+    content = yaml.safe_load((tmp_path / "0.yaml").read_text())
+    services = content["services"]
+    variables = {name: services[name]["environment"] for name in NODES}
+    password = "made-up-for-this-test"
+    received = set()
+
+    def publish(name: str, port: int) -> str:
+        outside = free_port()
+        services[name]["ports"].append(f"127.0.0.1:{outside}:{port}")
+        return f"localhost:{outside}"
+
+    def up(*names: str) -> None:
+        (tmp_path / "0.yaml").write_text(yaml.safe_dump(content))
+        compose("up", "-d", *names)
+        for container in compose("ps", "-q", *names).split():
+            isolation.publish(engine.api, container)
+            until(lambda container=container: engine.containers.get(container).health == "healthy")
+
+    def registers(address: str, login: tuple[str, str] | None) -> bool:
+        url = f"http://{address}/subjects/orders-value/versions"
+        answer = httpx.post(url, json={"schema": '"string"'}, auth=login, timeout=PATIENCE_S, trust_env=False)
+        assert login is None or answer.status_code not in (401, 403), answer.text
+        return answer.is_success
+
+    def roll(applications: list[Application]) -> None:
+        for name in NODES:
+            up(name)
+            for application in applications:
+                application.check()
+            until(lambda: all(registers(address, ("shop", password)) for address in registries))
+
+    def connect(address: str, login: dict[str, str]) -> Application:
+        application = Application(address, {"bootstrap.servers": address} | login, received)
+        return stack.enter_context(closing(application))
+
+    registries = [publish(name, 8081) for name in NODES]
+    for name in NODES:
+        variables[name]["WALRUS_SCHEMA_REGISTRY_LISTEN"] = "0.0.0.0:8081"
+    up(*NODES)
+
+    terminal = Terminal(tmp_path)
+    terminal.environment["WALRUS_BOOTSTRAP"] = plain = variables["node-1"]["WALRUS_ADVERTISED_LISTENER"]
+    terminal.run("walrusmq topics create orders --partitions 6")
+    gateway = variables["node-1"]["WALRUS_GATEWAY_ADVERTISED_LISTENER"]
+
+    with ExitStack() as stack:
+        old = [connect(plain, {}), connect(gateway, {})]
+        for user in "admin", "shop":
+            (tmp_path / f"{user}.password").write_text(password)
+        terminal.run(prepare)
+        (tmp_path / "certs").chmod(0o755)
+        (tmp_path / "certs/node.key").chmod(0o644)
+
+        secured = {name: publish(name, 9096) for name in NODES}
+        for name in NODES:
+            variables[name] |= both_ways | {"WALRUS_ADVERTISED_LISTENERS": f"SASL_SSL://{secured[name]}"}
+            services[name]["volumes"].append(f"{tmp_path}/certs:/certs:ro")
+        second_gateway = publish("node-2", 9095)
+        variables["node-2"] |= {
+            "WALRUS_GATEWAY_LISTEN": "0.0.0.0:9095",
+            "WALRUS_GATEWAY_ADVERTISED_LISTENER": second_gateway,
+            "WALRUS_GATEWAY_SECURITY_PROTOCOL": "SASL_SSL",
+        }
+        roll(old)
+
+        terminal.run(grant)
+        login = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "shop", "sasl.password": password}
+        login |= {"security.protocol": "SASL_SSL", "ssl.ca.location": str(tmp_path / "certs/ca.pem")}
+        new = [connect(",".join(secured.values()), login), connect(second_gateway, login)]
+        for application in old:
+            application.close()
+
+        for name in NODES:
+            variables[name] |= closed
+            del variables[name]["WALRUS_ADVERTISED_LISTENER"]
+        roll(new)
+
+        connect(gateway, login).check()
+        assert all(received.issuperset(application.sent) for application in old)
+        assert not any(registers(address, None) for address in registries)

@@ -198,6 +198,18 @@ def test_no_cluster_forms_beside_a_broker_that_runs_alone(host, broker_id, runni
         numbered(host, broker_id, **more)
 
 
+def test_brokers_whose_zookeepers_are_numbered_like_them_are_separate_clusters(monkeypatch):
+    def start(*running):
+        monkeypatch.setattr(zookeeper, "_exists", lambda name: name in running)
+        listener = "PLAINTEXT://kafka1:9092"
+        return in_image(KAFKA_BROKER_ID="1", KAFKA_ADVERTISED_LISTENERS=listener, KAFKA_ZOOKEEPER_CONNECT="zk1:2181")
+
+    assert "a cluster of its own" in said(start("kafka0"))
+    assert "a cluster of its own" in said(start("kafka0", "zk0", "zk1"))
+    with pytest.raises(SettingError, match="may be shared with kafka0"):
+        start("kafka0", "zk1")
+
+
 def test_the_advice_on_separate_controllers_works_when_followed():
     broker = service("three") | {"KAFKA_PROCESS_ROLES": "broker", "KAFKA_NODE_ID": "4"}
     with pytest.raises(SettingError) as refusal:
@@ -402,6 +414,45 @@ def test_the_data_lands_on_the_users_volume_or_stays_where_it_is(root, mounts, a
 def test_a_read_only_mount_of_scripts_is_no_volume_for_the_data(root):
     (root / "mounts").write_text(f"1 1 0:1 /scripts {root}/kafka ro - ext4 /dev/sda rw\n")
     assert in_image().data_dir == f"{root}/data"
+
+
+@pytest.mark.parametrize(
+    ("file", "expected"),
+    [("orders.json", "logs"), (".keep", "data"), ("meta.properties", "data"), ("old/node.json", "data")],
+)
+def test_a_mount_with_samples_is_no_volume_for_the_data(root, file, expected):
+    write_file(root / "data" / file)
+    settings = in_image(KAFKA_LOG_DIRS=f"{root}/logs")
+    assert settings.data_dir == f"{root}/{expected}"
+    assert (f"mount a volume at {root}/kafka/data" in said(settings)) == (expected == "logs")
+
+    mount(root, "data", "kafka/data")
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/kafka/data"
+
+
+def test_a_read_only_volume_is_neither_chosen_nor_demanded(root):
+    (root / "mounts").write_text(f"1 1 0:1 /volumes/samples/_data {root}/data ro - ext4 /dev/sda rw\n")
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/logs"
+    assert in_image(WALRUS_DATA_DIR=f"{root}/mine").data_dir == f"{root}/mine"
+
+
+@pytest.mark.parametrize(
+    ("files", "is_writable", "expected"),
+    [
+        (["kafka/topics.sh"], False, "data"),
+        (["kafka/topics.sh"], True, "kafka/data"),
+        (["kafka/topics.sh", "data/node.json"], True, "data"),
+        (["kafka/data/topics.sh", "kafka/data/node.json"], False, "kafka/data"),
+        (["kafka/.keep"], False, "kafka/data"),
+    ],
+)
+def test_a_mount_with_scripts_never_stops_the_start(root, monkeypatch, files, is_writable, expected):
+    monkeypatch.setattr(image, "WURSTMEISTERS_FOLDER", f"{root}/kafka/data")
+    monkeypatch.setattr("os.access", lambda *_: is_writable)  # root may write anywhere
+    mount(root, "data", "kafka")
+    for file in files:
+        write_file(root / file, "{}")
+    assert in_image().data_dir == f"{root}/{expected}"
 
 
 def test_a_volume_is_used_whichever_source_names_it(root):

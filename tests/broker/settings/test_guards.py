@@ -1,61 +1,34 @@
 """Services whose sources were written for different products, or can't be read."""
 
 import random
+import subprocess
 from collections import Counter
 from contextlib import suppress
 from itertools import permutations
-from pathlib import Path
 
 import pytest
+from support.nodes import image_mixes
+from support.nodes.image_mixes import (
+    ACLS,
+    CERTIFICATES,
+    DECLARATIONS,
+    FILES,
+    JAAS,
+    LOGINS,
+    MAP,
+    OPEN,
+    PREFIXES,
+    WISHES,
+    has_logins,
+    load,
+    made_up,
+)
+from support.releases.record_release import install
 from support.seeds import seeds
 
-from walrusmq.broker.settings import SETTINGS, SettingError, Settings
-from walrusmq.kafka_images.settings import image, redpanda_start, start_line
-from walrusmq.runtime.network.address import is_loopback
+from walrusmq.broker.settings import SETTINGS, SettingError
+from walrusmq.kafka_images.settings import start_line
 
-MAP = "listener.security.protocol.map"
-OPEN = {"listeners": "PLAINTEXT://:9092"}
-LOGINS = {"listeners": "SASL_PLAINTEXT://:9092"}
-ACLS = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"}
-CERTIFICATES = {"listeners": "SSL://:9092", "ssl.client.auth": "required"}
-JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
-PREFIXES = ("KAFKA_", "KAFKA_CFG_")
-FILES = ("apache", "bitnami", "named", "start")
-
-
-def has_logins(settings):
-    return all(port.needs_login for port in settings.protection.ports)
-
-
-def has_certificates(settings):
-    return all(port.needs_certificate for port in settings.protection.ports)
-
-
-def is_local(settings):
-    return all(
-        is_loopback(at.host) for at in (settings.http_listen, *(port.address for port in settings.protection.ports))
-    )
-
-
-#: What a source may say, and whether a node has what that asks for.
-WISHES = [
-    (LOGINS, has_logins),
-    ({"listeners": "PLAINTEXT://:9092", MAP: "PLAINTEXT:SASL_SSL"}, has_logins),
-    ({"listeners": "SSL://:9092"}, lambda settings: all("SSL" in port.protocol for port in settings.client_listeners)),
-    (CERTIFICATES, has_certificates),
-    ({"listeners": "SSL://:9093", "listener.name.ssl.ssl.client.auth": "required"}, has_certificates),
-    ({"listeners": "PLAINTEXT://[::1]:9092"}, is_local),
-    ({"listeners": "PLAINTEXT://:1,SASL_PLAINTEXT://:9092"}, lambda settings: settings.has_logins),
-    (ACLS, lambda settings: settings.protection.has_acls),
-]
-LEFT_OVERS = [
-    OPEN,
-    {"num.partitions": "2"},
-    {"ssl.client.auth": "none"},
-    {"listener.name.ssl.ssl.client.auth": "none", "num.partitions": "2"},
-    {"advertised.listeners": "PLAINTEXT://localhost:9092"},
-    {MAP: "PLAINTEXT:PLAINTEXT,SSL:PLAINTEXT,SASL_PLAINTEXT:PLAINTEXT"},
-]
 #: A protected source, and what would let more clients past its protection.
 WIDENINGS = [
     (ACLS, {"allow.everyone.if.no.acl.found": "True"}),
@@ -73,62 +46,13 @@ WIDENINGS = [
     (CERTIFICATES | {"ssl.truststore.filename": "ours"}, {"ssl.truststore.location": "/theirs"}),
     (CERTIFICATES | {"ssl.enabled.protocols": "TLSv1.3"}, {"ssl.enabled.protocols": "TLSv1.2,TLSv1.3"}),
 ]
-REDPANDAS = [
-    ({"redpanda": {"enable_sasl": "true"}}, has_logins),
-    ({"RP_BOOTSTRAP_USER": "ann:secret"}, has_logins),
-    ({"REDPANDA_KAFKA_ADDRESS": "127.0.0.1:9092"}, is_local),
-    ({redpanda_start.VARIABLE: "--kafka-addr 0.0.0.0:9092"}, None),
-    ({"redpanda": {"rack": "a"}}, None),
-]
 
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
     """Loads the settings of a service. A source that is None can't be read, not even by root."""
     folders = (tmp_path / str(number) for number in range(10_000))
-
-    def start(sources):
-        root = next(folders)
-        root.mkdir()
-        paths = {name: str(root / name / "server.properties") for name in (*FILES, "redpanda")}
-        monkeypatch.setattr(image, "KAFKA_FILES", (paths["apache"], paths["bitnami"]))
-        monkeypatch.setattr(redpanda_start, "FILES", (paths["redpanda"],))
-
-        environ = {"WALRUS_IN_IMAGE": "true", "KAFKA_MOUNTED_CONF_DIR": str(root / "named")}
-        if "start" in sources:
-            environ[start_line.VARIABLE] = f"'{paths['start']}'"
-        for source, given in sources.items():
-            if given is None:
-                (root / source).symlink_to(source)
-            elif source in paths:
-                (root / source).mkdir()
-                Path(paths[source]).write_text("".join(f"{name}: {text}\n" for name, text in given.items()))
-            elif source in PREFIXES:
-                environ |= {source + name.upper().replace(".", "_"): text for name, text in given.items()}
-            else:
-                environ[source] = given
-        return Settings.load({}, environ)
-
-    return start
-
-
-def made_up(chance):
-    """Sources, and the checks that a node must pass if it starts with them."""
-    sources = {}
-    checks = {}
-    for source in chance.sample([*PREFIXES, *FILES], chance.randint(1, 3)):
-        sources[source], checks[source] = chance.choice(WISHES + [(given, None) for given in LEFT_OVERS])
-    if "KAFKA_" in sources:
-        checks.pop("apache", None)  # that override is certain
-        if any(name.startswith("listener.") for name in sources.get("apache", ())):
-            del checks["KAFKA_"]  # as in Kafka, the file says what the variables' listeners mean
-
-    if chance.random() < 0.3:
-        more, checks["redpanda"] = chance.choice(REDPANDAS)
-        sources |= more
-    if chance.random() < 0.1:
-        sources[chance.choice([*FILES, "redpanda"])] = None
-    return sources, list(filter(None, checks.values()))
+    return lambda sources: load(sources, next(folders), monkeypatch.setattr)
 
 
 @pytest.mark.parametrize("seed", seeds(3, 100))
@@ -224,3 +148,53 @@ def test_sources_may_differ_if_none_loses_its_protection(sources, start):
 def test_a_refusal_names_both_sources(start):
     with pytest.raises(SettingError, match=r"^KAFKA_LISTENERS asks for authentication, .* KAFKA_CFG_LISTENERS"):
         start({"KAFKA_": LOGINS, "KAFKA_CFG_": OPEN})
+
+
+@pytest.mark.parametrize("declared", DECLARATIONS)
+def test_what_is_declared_asks_for_nothing_if_the_listeners_are_given_and_do_not_use_it(declared, start):
+    # Bitnami's image doesn't derive its listeners from the advertised ones.
+    implying = OPEN if "tls.client.auth" in declared else {"advertised.listeners": "PLAINTEXT://localhost:9092"}
+    for sources in (
+        {"KAFKA_": implying | declared},
+        {"KAFKA_": OPEN | declared},
+        {"KAFKA_CFG_": OPEN, "KAFKA_": declared},
+        {"bitnami": OPEN, "KAFKA_CFG_": declared},
+    ):
+        assert not start(sources).protection.is_on
+
+    for sources in ({"KAFKA_": declared}, {"KAFKA_": OPEN, "KAFKA_CFG_": declared | {"listeners": ""}}):
+        with pytest.raises(SettingError, match="asks for"):
+            start(sources)
+
+
+def test_a_map_that_protects_the_default_listener_is_no_mere_declaration(start):
+    with pytest.raises(SettingError, match="asks for"):
+        start({"KAFKA_": {MAP: "PLAINTEXT:SASL_SSL"}, "KAFKA_CFG_": {"listeners": "A://:1", MAP: "A:PLAINTEXT"}})
+
+
+def test_a_named_folder_gives_way_to_a_protected_file_unless_it_decides_on_data(start):
+    settings = start({"apache": LOGINS, "named": {"num.partitions": "2"}})
+    assert has_logins(settings)
+    assert any("named/server.properties has no effect" in line.replace("\\", "/") for _, line in settings.notes)
+
+    assert start({"apache": OPEN, "named": {"num.partitions": "2"}}).num_partitions == 2
+    with pytest.raises(SettingError, match="asks for authentication"):
+        start({"apache": LOGINS, "named": {"log.retention.ms": "-1"}})
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("count", [600, pytest.param(8000, marks=pytest.mark.soak)])
+def test_a_mix_that_started_with_0_8_0_is_refused_only_if_it_was_open_by_mistake(count, tmp_path, monkeypatch):
+    release = "72840071"
+    if subprocess.run(["git", "cat-file", "-e", release], check=False, capture_output=True).returncode:
+        pytest.skip("this clone doesn't have the release's commit")
+
+    old = tmp_path / "old"
+    old.mkdir()
+    command = [install(release, old), "-I", image_mixes.__file__, "1", str(count), old]
+    before = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
+    assert min(map(before.count, ("well", "open"))) > count // 10
+
+    both = zip(before, image_mixes.outcomes(1, count, tmp_path, monkeypatch.setattr), strict=True)
+    assert [sources for then, (sources, now) in both if (then, now) == ("well", "refused")] == []

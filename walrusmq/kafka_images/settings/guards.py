@@ -113,6 +113,20 @@ def refuse_lost_guards(merged: KafkaSetup, sources: list[KafkaSetup], *, is_in_i
             _refuse_widening(limit, source, merged, sources)
 
 
+def is_consistent(merged: KafkaSetup, sources: list[KafkaSetup]) -> bool:
+    """Whether the merged set-up of a container has each source's protection, and each listener that it advertises."""
+    try:
+        refuse_lost_guards(merged, sources, is_in_image=True)
+    except SettingError:
+        return False
+
+    names = {port.name for port in ports_in(merged)}
+    if not names or merged.has(LISTEN):
+        names.add(PLAINTEXT)
+    advertised = _without_controllers(ports_in(merged, "advertised.listeners"), merged)
+    return "listeners" in merged.own or all(port.name in names for port in advertised)
+
+
 def _refuse_lost_acls(source: KafkaSetup, merged: KafkaSetup, sources: list[KafkaSetup]) -> None:
     cause = _authorizer(source)
     if cause is None or merged.own.get("authorizer", "").lower() == "none":
@@ -177,7 +191,7 @@ def _lost_guards(source: KafkaSetup, merged: KafkaSetup, final: list[GuardedPort
     # Some port must have each guard. A port on loopback may be missing, since that lets nobody in.
     wishes = [(cause, guard) for port in asked for guard, cause in port.guards.items() if cause]
     if not ports_in(source):
-        wishes += _signs_of_guards(source)
+        wishes += _signs_of_guards(source, merged)
     for cause, wished in wishes:
         is_met = any(guard in wished for port in final for guard in port.guards)
         if not is_met and wished is not Guard.LOOPBACK:
@@ -257,15 +271,35 @@ def _guards_in(text: str) -> Guard:
     return logins | Guard.TLS if "SSL" in text.upper() else logins
 
 
-def _signs_of_guards(source: KafkaSetup) -> list[tuple[Entry, Guard]]:
+def _signs_of_guards(source: KafkaSetup, merged: KafkaSetup) -> list[tuple[Entry, Guard]]:
     """The entries that ask for protection in a source without readable listeners. One guard of each is enough."""
     signs = {"listeners": _guards_in(source.text("listeners"))}
-    if maps_to_protection(source.in_force(PROTOCOL_MAP)):
-        signs[PROTOCOL_MAP] = Guard.LOGINS | Guard.TLS
     if not any(map(source.has, OWN_PORTS)):
         signs[BETWEEN_NODES] = _guards_in(source.text(BETWEEN_NODES))
     if (protocol := source.text("inter.broker.listener.name").upper()) in PROTOCOLS:
         signs["inter.broker.listener.name"] = _guards_in(protocol)
+
+    # Once the listeners are given, what none of them uses asks for nothing.
+    if not ports_in(merged) or source.has("listeners") or "listeners" in source.blanks:
+        signs |= _declared_guards(source)
+    elif _maps_used_listener(source, merged):
+        signs[PROTOCOL_MAP] = Guard.LOGINS | Guard.TLS
+    return [(source.entries[name], guard) for name, guard in signs.items() if guard and name in source.entries]
+
+
+def _maps_used_listener(source: KafkaSetup, merged: KafkaSetup) -> bool:
+    """Whether a source's map gives TLS or logins to a listener for clients."""
+    names = {port.name for port in _client_ports(merged, merged)}
+    if not source.has("advertised.listeners"):
+        names.add(PLAINTEXT)  # its own image would open this one
+    return any(_guards_in(protocols_in(source).get(name, "")) for name in names)
+
+
+def _declared_guards(source: KafkaSetup) -> dict[str, Guard]:
+    """The entries that protect only a listener that uses them."""
+    signs = {}
+    if maps_to_protection(source.in_force(PROTOCOL_MAP)):
+        signs[PROTOCOL_MAP] = Guard.LOGINS | Guard.TLS
     if _names_jaas_file(source) and source.has(MECHANISMS):
         signs["opts"] = Guard.LOGINS
 
@@ -278,7 +312,7 @@ def _signs_of_guards(source: KafkaSetup) -> list[tuple[Entry, Guard]]:
     # The user has chosen a plaintext port, and ssl.client.auth may be meant as our native setting.
     if source.has(LISTEN):
         signs.pop(CLIENT_AUTH, None)
-    return [(source.entries[name], guard) for name, guard in signs.items() if guard and name in source.entries]
+    return signs
 
 
 def _refusal(cause: Entry, lost: Guard, merged: KafkaSetup) -> SettingError:

@@ -22,6 +22,7 @@ from walrusmq.runtime.network.sockets import is_wildcard
 from walrusmq.runtime.text.saved_text import unquoted
 
 DATA_FOLDER = "/data"
+WURSTMEISTERS_FOLDER = "/kafka/data"
 CLIENT_PORT = 9092
 HTTP_PORT = 9094
 #: The HTTP port if one of Kafka's listeners already uses `HTTP_PORT`. The Dockerfile's health check tries both.
@@ -34,7 +35,7 @@ KAFKA_FOLDERS = (
     "/tmp/kraft-combined-logs",
     "/tmp/kafka-logs",
     "/var/lib/redpanda/data",
-    "/kafka/data",
+    WURSTMEISTERS_FOLDER,
 )
 #: Where Kafka's images look for a mounted file.
 KAFKA_FILES = (
@@ -60,16 +61,17 @@ DEFAULT = Entry("", "", IMAGE_ORIGIN, Source.ENVIRONMENT)
 
 def mounted_files(environ: Mapping[str, str]) -> list[str]:
     """Each ``server.properties`` that one of Kafka's images would read, the likeliest first. Raises SettingError."""
-    paths = dict.fromkeys((_file_in_named_folder(environ), *KAFKA_FILES))
+    paths = dict.fromkeys((file_in_named_folder(environ), *KAFKA_FILES))
     return [path for path in paths if path and is_present(path) and not is_untouched(path)]
 
 
 def is_bitnami_file(path: str, environ: Mapping[str, str]) -> bool:
     """Whether only Bitnami's image would read one of the `mounted_files`."""
-    return "bitnami" in Path(path).parts or path == _file_in_named_folder(environ)
+    return "bitnami" in Path(path).parts or path == file_in_named_folder(environ)
 
 
-def _file_in_named_folder(environ: Mapping[str, str]) -> str | None:
+def file_in_named_folder(environ: Mapping[str, str]) -> str | None:
+    """The path that `FOLDER_VARIABLE` implies."""
     folder = unquoted(environ.get(FOLDER_VARIABLE, ""))
     return os.path.join(folder, "server.properties") if folder else None
 

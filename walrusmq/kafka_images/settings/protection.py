@@ -192,19 +192,41 @@ def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: b
 
     # A listener's own truststore decides which clients it admits, so the node-wide CAs can't replace it.
     is_replaced = setup.has(prefix + our_location) or (store == "keystore" and our_location in setup.own)
-    if is_replaced or not is_needed:
+    if is_replaced or not (is_needed or _can_open_truststore(setup, prefix)):
         setup.drop(name)
     entry = setup.consume(name)
     if entry is None:
         return
     setup.imply(prefix + our_location, entry.text, entry)
 
+    if (password := _store_password(setup, prefix, store)) is not None:
+        setup.add(prefix + our_password, password)
+
+
+def _store_password(setup: KafkaSetup, prefix: str, store: str) -> Entry | None:
     kind = setup.text(f"{prefix}ssl.{store}.type") or setup.text(f"ssl.{store}.type")
-    if kind.upper() != "PEM":
-        _read_credentials(setup, store)
-        password = setup.entries.get(f"{prefix}ssl.{store}.password") or setup.entries.get(f"ssl.{store}.password")
-        if password is not None:
-            setup.add(prefix + our_password, password)
+    if kind.upper() == "PEM":
+        return None
+
+    _read_credentials(setup, store)
+    return setup.entries.get(f"{prefix}ssl.{store}.password") or setup.entries.get(f"ssl.{store}.password")
+
+
+def _can_open_truststore(setup: KafkaSetup, prefix: str) -> bool:
+    """Nodes check each other's client ports with it. They can do without, so a bad one gets only a warning."""
+    from walrusmq.runtime.tls.credentials import BadCredentials, check_authorities
+
+    entry = setup.entries.get(f"{prefix}ssl.truststore.location")
+    if entry is None:
+        return False
+
+    try:
+        password = _store_password(setup, prefix, "truststore")
+        check_authorities(unquoted(entry.text), None if password is None else password.text)
+    except (BadCredentials, SettingError) as error:
+        setup.warnings.append(f"{entry.named} isn't used, so this node trusts only nodes with its own key: {error}")
+        return False
+    return True
 
 
 def _translate_bitnami_tls(setup: KafkaSetup, ports: list[Port]) -> None:

@@ -7,6 +7,7 @@ compares the result with each source.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 
 from walrusmq.kafka_images.settings import image, redpanda_start, start_line
@@ -14,6 +15,8 @@ from walrusmq.kafka_images.settings.given import KafkaSetup, is_present
 
 #: Only Bitnami's image reads the variables that begin like this.
 BITNAMI_PREFIXES = ("KAFKA_CFG_", "KAFKA_TLS_", "KAFKA_CLIENT_")
+#: Without these settings, a node may lose data or miss its cluster.
+_VITAL = re.compile(r"\Alog\.|retention|delet|unclean|replica|remote|data\.dir|quorum|zookeeper|join")
 
 
 def read_each(merged: KafkaSetup, file: str | None, environ: Mapping[str, str], mounted: list[str]) -> list[KafkaSetup]:
@@ -53,6 +56,17 @@ def read_each(merged: KafkaSetup, file: str | None, environ: Mapping[str, str], 
     redpandas = read(None, {})
     redpanda_start.read_command(redpandas, environ.get(redpanda_start.VARIABLE, "").split(), environ)
     return [*sources, redpandas]
+
+
+def spare_file(merged: KafkaSetup, environ: Mapping[str, str], mounted: list[str]) -> str | None:
+    """The file in Bitnami's named folder, if the node can do without it. Other images ignore that folder."""
+    path = image.file_in_named_folder(environ)
+    if path is None or path not in mounted or path in image.KAFKA_FILES:
+        return None
+
+    source = KafkaSetup(merged.own, merged.is_known)
+    source.read_file(path)
+    return None if any(map(_VITAL.search, source.entries)) else path
 
 
 def named_folders(sources: list[KafkaSetup]) -> list[str]:

@@ -6,6 +6,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from walrusmq.broker.settings.listeners import OVERRIDE
@@ -58,6 +59,13 @@ class Translation(NamedTuple):
     """The advertised addresses that were given without a host."""
 
 
+class _Merged(NamedTuple):
+    setup: KafkaSetup
+    topics: list[ListedTopic]
+    awaited_lines: tuple[str, ...]
+    more_registry_addresses: list[Address]
+
+
 def translate(
     file: str | None,
     environ: Mapping[str, str] | None,
@@ -72,28 +80,19 @@ def translate(
     ``environ`` is None if Kafka's variables aren't read. ``own`` has the native settings, which have priority.
     ``wished_folder`` is the value of ``WALRUS_LOG_DIRS``. As with ``log.dirs``, the image may choose another folder.
     """
-    setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
-    reads_mounts = is_in_image and environ is not None
-    environ = environ or {}
-    mounted = image.mounted_files(environ) if reads_mounts else []
+    mounted = image.mounted_files(environ) if is_in_image and environ is not None else []
+    merge = partial(_merge, file, environ, own, known, is_in_image=is_in_image)
+    merged = merge(mounted=mounted)
+    each_source = sources.read_each(merged.setup, file, environ or {}, mounted)
 
-    if redpanda_start.VARIABLE in environ:  # that command certainly doesn't read Kafka's variables and files
-        _read(setup, file, {}, known, mounted=[])
-    else:
-        _read(setup, file, environ, known, mounted=mounted)
-    has_redpandas = reads_mounts and redpanda_start.is_given(environ)
-    more_registry_addresses = redpanda_start.read_setup(setup, environ) if has_redpandas else []
-    awaited = _awaited_lines(setup, environ) if is_in_image else ()
-    each_source = sources.read_each(setup, file, environ, mounted)
+    spare = sources.spare_file(merged.setup, environ or {}, mounted)
+    if spare is not None and not guards.is_consistent(merged.setup, each_source):
+        without = merge(mounted=[path for path in mounted if path != spare])
+        if guards.is_consistent(without.setup, each_source):
+            merged = without
+            merged.setup.warnings.append(f"{spare} has no effect, since it conflicts with the other settings")
 
-    _drop_unusable(setup, known)
-    _raise_small_segments(setup)
-    topics = listed_topics(setup)
-
-    imply_advertised_listener(setup)
-    imply_listeners(setup)
-    imply_controller_listener(setup)
-
+    setup, topics, awaited, more_registry_addresses = merged
     guards.refuse_lost_guards(setup, each_source, is_in_image=is_in_image)
     is_protected = guards.asks_for_security(setup)
     find_other_brokers(setup, is_in_image=is_in_image)
@@ -125,6 +124,38 @@ def translate(
         blanks=setup.blanks,
         assumed_addresses=assumed_addresses,
     )
+
+
+def _merge(
+    file: str | None,
+    environ: Mapping[str, str] | None,
+    own: Mapping[str, str],
+    known: Mapping[str, Setting],
+    *,
+    is_in_image: bool,
+    mounted: list[str],
+) -> _Merged:
+    """Read the sources into one set-up, and work out its listeners."""
+    setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
+    reads_mounts = is_in_image and environ is not None
+    environ = environ or {}
+
+    if redpanda_start.VARIABLE in environ:  # that command certainly doesn't read Kafka's variables and files
+        _read(setup, file, {}, known, mounted=[])
+    else:
+        _read(setup, file, environ, known, mounted=mounted)
+    has_redpandas = reads_mounts and redpanda_start.is_given(environ)
+    more_registry_addresses = redpanda_start.read_setup(setup, environ) if has_redpandas else []
+    awaited = _awaited_lines(setup, environ) if is_in_image else ()
+
+    _drop_unusable(setup, known)
+    _raise_small_segments(setup)
+    topics = listed_topics(setup)
+
+    imply_advertised_listener(setup)
+    imply_listeners(setup)
+    imply_controller_listener(setup)
+    return _Merged(setup, topics, awaited, more_registry_addresses)
 
 
 def _awaited_lines(setup: KafkaSetup, environ: Mapping[str, str]) -> tuple[str, ...]:

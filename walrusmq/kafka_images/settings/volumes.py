@@ -10,7 +10,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import NamedTuple
 
-from walrusmq.broker.data_folder import IDENTITY_NAME, KAFKAS_IDENTITY_NAME
+from walrusmq.broker.data_folder import DATA_NAMES, IDENTITY_NAME, KAFKAS_IDENTITY_NAME, RESTORING_NAME, is_foreign
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.kafka_images.settings import image
 from walrusmq.kafka_images.settings.given import KafkaSetup
@@ -71,6 +71,21 @@ class Mounts:
         """The images' data folders that are on a mount for data, and ours."""
         return [*filter(self._is_mounted_for_data, image.KAFKA_FOLDERS), image.DATA_FOLDER]
 
+    def has_other_use(self, folder: str, *, has_records: bool) -> bool:
+        """Whether a usual folder is on a mount with a service's samples or scripts, and isn't for the records.
+
+        An empty mount that the node can't write to is for them, and the node says what is wrong with it.
+        """
+        if folder not in (image.DATA_FOLDER, image.WURSTMEISTERS_FOLDER) or _has(folder, IDENTITY_NAME):
+            return False
+
+        point, mount = self.find(folder)
+        if mount.is_read_only or _has_other_files(folder):
+            return True
+
+        is_beside_others = point != "/" and not os.path.isdir(folder) and _has_other_files(point)
+        return is_beside_others and (has_records or not os.access(point, os.W_OK))
+
     def _is_mounted_for_data(self, folder: str) -> bool:
         """A mount at /tmp is a read-only container's scratch space. A read-only mount may have a service's scripts."""
         point, mount = self.find(folder)
@@ -87,7 +102,11 @@ def data_folder(asked: str | None, named: list[str], warnings: list[str]) -> str
 
     mounts = Mounts()
     wished = [_usable_part(folder) for folder in (asked, *named) if folder]
-    folders = [*wished, *mounts.usual_folders()]
+    usual = mounts.usual_folders()
+    has_records = any(_has(folder, IDENTITY_NAME) for folder in (*wished, *usual))
+    taken = [folder for folder in usual if mounts.has_other_use(folder, has_records=has_records)]
+
+    folders = [*wished, *(folder for folder in usual if folder not in taken)] or [image.DATA_FOLDER]
     best = max(folders, key=mounts.storage)
     used = next((folder for folder in (best, *folders) if _has(folder, IDENTITY_NAME)), best)
 
@@ -100,7 +119,12 @@ def data_folder(asked: str | None, named: list[str], warnings: list[str]) -> str
         warnings.append(f"log.dirs names {asked}, which is on no volume: the data is in the volume {used}")
 
     unused = [point for point, mount in mounts.by_point.items() if mount.is_named]
-    if unused and mounts.storage(used) is not Storage.VOLUME:
+    if taken and mounts.storage(used) is not Storage.VOLUME:
+        warnings.append(
+            f"the records in {used} are lost with this container, since the mount for {taken[0]} is read-only or has "
+            f"other files: to keep them, mount a volume at {image.KAFKA_FOLDERS[0]}"
+        )
+    elif unused and mounts.storage(used) is not Storage.VOLUME:
         warnings.append(
             f"the records in {used} are lost with this container: if the volume at {unused[0]} is meant for them, "
             f"mount it at {image.DATA_FOLDER}"
@@ -111,7 +135,8 @@ def data_folder(asked: str | None, named: list[str], warnings: list[str]) -> str
 def check_chosen_folder(folder: str, warnings: list[str]) -> None:
     """Raise SettingError if ``data.dir`` is in the container's own files, although there is a volume for the data."""
     mounts = Mounts()
-    best = max(mounts.usual_folders(), key=mounts.storage)
+    free = [usual for usual in mounts.usual_folders() if not mounts.has_other_use(usual, has_records=True)]
+    best = max(free, key=mounts.storage, default=folder)
     if mounts.storage(folder) is not Storage.OWN_FILES or mounts.storage(best) is not Storage.VOLUME:
         return
 
@@ -164,6 +189,19 @@ def _parse_mount(line: str) -> tuple[str, Mount]:
     if _UNNAMED.search(root) or (root == "/" and " - tmpfs " in line):
         return point, Mount(Storage.SCRATCH)
     return point, Mount(Storage.VOLUME, is_named=bool(_NAMED.search(root)), is_read_only="ro" in options.split(","))
+
+
+def _has_other_files(folder: str) -> bool:
+    """Whether a folder has files, and no sign of a broker's data in it or just below it."""
+    try:
+        names = os.listdir(folder)
+    except OSError:
+        return False
+
+    has_data = not {*DATA_NAMES, RESTORING_NAME, KAFKAS_IDENTITY_NAME}.isdisjoint(names)
+    inner = (os.path.join(folder, name) for name in names)
+    has_inner_data = any(_has(path, IDENTITY_NAME) or _has(path, KAFKAS_IDENTITY_NAME) for path in inner)
+    return any(map(is_foreign, names)) and not has_data and not has_inner_data
 
 
 def _has(folder: str, name: str) -> bool:

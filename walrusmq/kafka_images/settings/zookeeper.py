@@ -141,15 +141,29 @@ def _naming(setup: KafkaSetup, broker_id: int) -> Callable[[int], str] | None:
 
 def _sibling_names(setup: KafkaSetup, broker_id: int) -> list[str]:
     """The names that the brokers before and after this one would have."""
-    zookeepers_numbers = re.findall(r"[0-9]+", re.sub(r":[0-9]+", "", setup.text(ZOOKEEPER)))
-
     names = []
     for host in _numbered_hosts(setup):
         number = int(host.digits)
-        # The number may be a machine's, or a cluster's: kafka2 with zookeeper2, as in a demo of mirroring.
-        if number == broker_id or not (host.domain or zookeepers_numbers == [host.digits]):
-            names += [host.with_number(other) for other in (number - 1, number + 1) if other >= 0]
+        if host.domain and number != broker_id:  # the number is a machine's
+            continue
+
+        for other in (number - 1, number + 1):
+            if other >= 0 and not _is_other_cluster(setup, number, other, broker_id):
+                names.append(host.with_number(other))
     return names
+
+
+def _is_other_cluster(setup: KafkaSetup, number: int, other: int, broker_id: int) -> bool:
+    """Whether the numbers are those of clusters: kafka2 with zookeeper2, as in a demo of mirroring."""
+    address = re.sub(r":[0-9]+", "", setup.text(ZOOKEEPER))
+    if list(map(_number, re.findall(r"[0-9]+", address))) != [number]:
+        return False
+
+    # Brokers 0 and 1 may share zookeeper1. Then that host exists, but zookeeper0 doesn't.
+    parts = _NUMBERED_HOST.fullmatch(address.partition("/")[0])
+    if number != broker_id or parts is None:
+        return True
+    return not _exists(parts[0]) or _exists(NumberedHost(*parts.groups("")).with_number(other))
 
 
 def _number(text: str) -> int:

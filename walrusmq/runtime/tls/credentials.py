@@ -131,9 +131,7 @@ def load(options: TlsOptions) -> Loaded:
     trusted: dict[bytes, Certificate] = {}
     if options.ca is not None:
         trusted = _trusted(options.ca, contents[CA], options.ca_password)
-        last = max(trusted.values(), key=lambda authority: authority.not_after_s)
-        _check_dates(CA, options.ca, last._replace(not_before_s=0))
-        expiries_s.setdefault(options.ca, last.not_after_s)
+        expiries_s.setdefault(options.ca, _last_expiry_s(options.ca, trusted))
 
     if identity is None:
         _check_key(options, contents.get(KEY, contents[CERTIFICATE]))
@@ -153,6 +151,18 @@ def load(options: TlsOptions) -> Loaded:
     issuer_names = {link.issuer for link in chain.values()}
     has_own_ca = any(authority.subject in issuer_names for authority in trusted.values())
     return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents), has_own_ca)
+
+
+def check_authorities(path: str, password: str | None) -> None:
+    """Raise BadCredentials unless this file can be ``ssl.ca.location``."""
+    _last_expiry_s(path, _trusted(path, _read(CA, path), password))
+
+
+def _last_expiry_s(path: str, trusted: dict[bytes, Certificate]) -> float:
+    """Raises BadCredentials if all CAs have expired."""
+    last = max(trusted.values(), key=lambda authority: authority.not_after_s)
+    _check_dates(CA, path, last._replace(not_before_s=0))
+    return last.not_after_s
 
 
 def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:

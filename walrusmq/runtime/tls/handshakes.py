@@ -364,20 +364,21 @@ class TlsDialer:
         protocol, done = self._waiting.get(connection, (None, None))
         if done is None or done.done():
             return None
-        if self._credentials.options.ca is None and not self._has_own_key(connection):
-            why = "its certificate isn't accepted: it has another key than this node's, and there is no ssl.ca.location"
-            self._give_up(connection, OSError(why))
+        if self._credentials.options.ca is None and (why := self._refusal_without_ca(connection)):
+            self._give_up(connection, OSError(f"its certificate isn't accepted: {why}"))
             return None
 
         done.set_result(None)
         return protocol
 
-    def _has_own_key(self, connection: TlsConnection) -> bool:
-        own_key = public_key(self._credentials.loaded.own_certificate)
+    def _refusal_without_ca(self, connection: TlsConnection) -> str | None:
+        presented = connection.session.getpeercert(True) or b""
         try:
-            return public_key(connection.session.getpeercert(True) or b"") == own_key
+            if public_key(presented) != public_key(self._credentials.loaded.own_certificate):
+                return "it has another key than this node's, and there is no ssl.ca.location"
+            return "it has expired" if read_certificate(presented).not_after_s < time.time() else None
         except ValueError:
-            return False
+            return "it can't be read"
 
     def without_tls(self, connection: TlsConnection) -> None:
         """A dialer always needs TLS."""

@@ -1,0 +1,62 @@
+"""A node says so if it would advertise a port that it has closed."""
+
+import pytest
+from support.processes.broker_process import free_address
+from support.processes.patient_nodes import patient_cluster
+
+from walrusmq.blocking import Admin
+from walrusmq.broker.cluster.closed_ports import check_advertised
+from walrusmq.broker.cluster.registration import network_key
+from walrusmq.broker.metadata.image_parts import NodeImage
+from walrusmq.broker.settings import SettingError, Settings
+
+MAPPED = {"CLIENT": ("localhost", 19092), network_key("CLIENT"): ("10.0.0.1", 9092)}
+BOTH = MAPPED | {"SSL:SSL": ("10.0.0.1", 9096)}
+OLD = {"advertised.listener": "localhost:19092"}
+
+
+def check(former, port, given):
+    settings = Settings.load({"listeners": f"SSL://:{port}"} | given)
+    check_advertised(settings, NodeImage(1, 1, None, former, "", 10), {"SSL:SSL": ("0.0.0.0", port)})
+
+
+def test_an_address_that_passes_on_to_another_listener_is_refused():
+    with pytest.raises(SettingError, match=r"advertised\.listener \(flag .* SSL to localhost:19092, .* port 9092"):
+        check(BOTH, 9096, OLD)
+
+
+@pytest.mark.parametrize(
+    ("former", "port", "given", "named"),
+    [
+        (MAPPED, 9096, OLD, ["advertised.listener"]),
+        (BOTH, 9096, {"advertised.listeners": "SSL://localhost:19092"}, ["advertised.listeners"]),
+        (BOTH, 9096, {"advertised.listener": "localhost:19096"}, []),
+        (BOTH, 9096, {}, []),
+        (BOTH, 9092, OLD, []),
+        (BOTH, 19092, OLD, []),
+        (BOTH, 0, OLD, []),
+    ],
+)
+def test_an_address_that_may_have_been_mapped_anew_gets_at_most_a_warning(former, port, given, named, caplog):
+    check(former, port, given)
+    assert [line.split()[0] for line in caplog.messages] == named
+
+
+@pytest.mark.slow
+def test_a_member_is_refused_at_each_start_until_it_follows_the_advice(tmp_path):
+    old, new = free_address(), free_address()
+    with patient_cluster(tmp_path, 2) as nodes:
+        protocols = {"listener.security.protocol.map": "NEW:PLAINTEXT", "listen": None, "http.listen": "127.0.0.1:0"}
+        nodes.add(protocols | {"listeners": f"PLAINTEXT://{old},NEW://{new}", "advertised.listener": old})
+        node = nodes.nodes[3]
+        node.stop()
+
+        node.settings |= {"listeners": f"NEW://{new}", "listen": None}
+        for _ in range(2):
+            with pytest.raises(Exception, match=r"give this listener's address in advertised\.listeners"):
+                node.start()
+
+        node.settings |= {"advertised.listener": None, "advertised.listeners": f"NEW://{new}"}
+        node.start()
+        with Admin(new) as admin:
+            assert [f"{each.host}:{each.port}" for each in admin.describe_cluster().nodes] == [new]
