@@ -53,10 +53,12 @@ def test_a_member_is_refused_at_each_start_until_it_follows_the_advice(tmp_path)
 
         node.settings |= {"listeners": f"NEW://{new}", "listen": None}
         for _ in range(2):
-            with pytest.raises(Exception, match=r"give this listener's address in advertised\.listeners"):
+            with pytest.raises(AssertionError, match=r"give this listener's address in advertised\.listeners"):
                 node.start()
+            node.kill()
 
-        node.settings |= {"advertised.listener": None, "advertised.listeners": f"NEW://{new}"}
+        del node.settings["advertised.listener"]
+        node.settings["advertised.listeners"] = f"NEW://{new}"
         node.start()
         with Admin(new) as admin:
             assert [f"{each.host}:{each.port}" for each in admin.describe_cluster().nodes] == [new]

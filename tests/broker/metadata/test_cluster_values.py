@@ -170,9 +170,10 @@ def test_nodes_keep_their_own_values_at_an_older_level():
 
 
 @pytest.mark.parametrize("name", [name for name, setting in SETTINGS.items() if setting.scope is Scope.DATA])
-def test_one_member_can_keep_more_but_only_all_can_keep_less(name):
+@pytest.mark.parametrize("level", [9, 10])
+def test_one_member_can_keep_more_but_only_all_can_keep_less(level, name):
     less, more = ({name: text} for text in LESS_AND_MORE[name])
-    members = founded(less, less, more)
+    members = founded(less, less, more, level=level)
     assert members.all_use(more)
 
     members.about(EndSession, 3)
@@ -220,6 +221,13 @@ def test_the_latest_edit_of_a_value_that_deletes_nothing_reaches_the_silent_node
 @pytest.mark.parametrize(("name", "differs"), [("num.partitions", False), ("min.insync.replicas", True)])
 def test_a_stated_default_is_a_difference_only_if_the_real_default_depends_on_the_cluster(name, differs):
     assert any(differences.differing_values(founded({}, {name: 1}).image)) == differs
+
+
+def test_level_9_keeps_its_rule_which_takes_a_removal_for_an_agreement():
+    for level, expected in ((9, HOUR), (10, FOREVER)):
+        members = founded(FOREVER, HOUR, level=level)
+        members.about(UnregisterNode, 1)
+        assert members.all_use(expected)
 
 
 def test_an_edit_that_level_9_has_ignored_applies_after_the_upgrade_unless_it_deletes():

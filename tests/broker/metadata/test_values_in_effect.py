@@ -224,6 +224,8 @@ def test_an_edit_applies_nothing_else_deletes_more_and_all_advice_works(name, at
 
             assert is_agreed or is_own_edit or DELETES[value] <= DELETES[before], story
             assert not any(DELETES[text] < DELETES[value] for text in stated - {None}), story
+            if is_own_edit and name == RETENTION:
+                assert value in stated, story
             if is_agreed or (is_own_edit and stated == {new, None}):
                 assert value == new, story
 

@@ -198,3 +198,11 @@ def test_a_mix_that_started_with_0_8_0_is_refused_only_if_it_was_open_by_mistake
 
     both = zip(before, image_mixes.outcomes(1, count, tmp_path, monkeypatch.setattr), strict=True)
     assert [sources for then, (sources, now) in both if (then, now) == ("well", "refused")] == []
+
+
+@pytest.mark.parametrize("blank", [{}, {"KAFKA_CFG_SSL_CLIENT_AUTH": ""}, {"KAFKA_TLS_CLIENT_AUTH": ""}])
+def test_bitnamis_default_satisfies_a_source_that_asks_for_certificates(blank, start):
+    sources = {"apache": ACLS, "bitnami": CERTIFICATES, "KAFKA_CFG_": {"listeners": "SSL://:9092"}}
+    assert image_mixes.has_certificates(start(sources | blank))
+    with pytest.raises(SettingError, match="client certificates"):
+        start(sources | {"KAFKA_TLS_CLIENT_AUTH": "none"})

@@ -262,6 +262,8 @@ def _guarded(port: Port, setup: KafkaSetup) -> GuardedPort:
         guards[Guard.CERTIFICATES] = None  # the user's own choice satisfies every source
     elif Guard.TLS in guards and setup.text(deciding).lower() == "required":
         guards[Guard.CERTIFICATES] = setup.entries[deciding]
+    elif port.protocol == "SSL" and setup.is_bitnami and not deciding:
+        guards[Guard.CERTIFICATES] = None  # that image requires them by default
     return GuardedPort(port.name, port.address.port, guards)
 
 
