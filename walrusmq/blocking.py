@@ -11,7 +11,7 @@ import contextvars
 import inspect
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Container, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
@@ -19,6 +19,7 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
+from walrusmq.client.consumer.attempts import ErrorTypes
 from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.handlers import (
@@ -62,13 +63,22 @@ class Blocking(Generic[C]):
 
     _client: C
     _thread: ClientThread | None = None
+    _listening: Container[threading.Thread] = ()
+    """The threads that are running a rebalance callback."""
 
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
-        if self._thread is not None:
-            self._thread.check_caller()
-            return
+        if (thread := self._thread) is not None:
+            thread.check_caller()
+            if threading.current_thread() in self._listening:  # the first start may be waiting for this caller
+                return
 
+        # The lock is made only now, so that a client can be copied until it starts.
+        with vars(self).setdefault("_starting", threading.RLock()):
+            if self._thread is None:
+                self._start()
+
+    def _start(self) -> None:
         self._thread = ClientThread.open(f"walrusmq {type(self).__name__}")
         try:
             self._run(self._client.start())
@@ -402,9 +412,11 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
         return self._iterate(self._client.read(until=until))
 
-    def batches(self, max_records: int | None = None) -> Iterator[list[Record[K, V]]]:
-        """Read records in batches, each from one partition."""
-        return self._iterate(self._client.batches(max_records))
+    def batches(
+        self, max_records: int | None = None, *, max_wait_ms: float | None = None, max_bytes: int | None = None
+    ) -> Iterator[list[Record[K, V]]]:
+        """Read records in batches. See `walrusmq.client.Consumer.batches`."""
+        return self._iterate(self._client.batches(max_records, max_wait_ms=max_wait_ms, max_bytes=max_bytes))
 
     def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
@@ -424,6 +436,7 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         order: str = "key",
         retries: int = 0,
         dead_letter: str | None = None,
+        outage_errors: ErrorTypes = (),
         until: str | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
@@ -437,6 +450,7 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
             order=order,
             retries=retries,
             dead_letter=dead_letter,
+            outage_errors=outage_errors,
             until=until,
             stop_timeout_ms=stop_timeout_ms,
         )

@@ -37,7 +37,7 @@ MISTAKES = {
         1,
         Edit("client.consumer.reader:Reader._end_turn", "not self.fetcher.is_full", "False"),
     ),
-    "one turn follows a block": (rules.DUE_WORK, 8, Edit(f"{CLOCK}.catch_up", "self.is_behind", "False")),
+    "one turn follows a block": (rules.DUE_WORK, 8, Edit(f"{CLOCK}.catch_up", "not self.is_behind", "True")),
     "blocked time counts": (rules.OWN_TIME, 122, Edit(f"{CLOCK}._leave_out", "self._paused_s += blocked_s", "pass")),
     "a stop drains the window": (
         rules.CLEAN_STOP,

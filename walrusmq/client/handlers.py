@@ -7,7 +7,8 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from walrusmq.client.errors import SchemaUnavailable, WrongHandler
+from walrusmq.client.errors import ClientError, SchemaUnavailable, WrongHandler
+from walrusmq.runtime.work.daemon_threads import is_exiting
 
 LAST_RETRY_S = 10.0
 DEFAULT_STOP_TIMEOUT_MS = 300_000
@@ -16,6 +17,10 @@ NEXT_WARNING_S = 300.0
 """When a record that the program doesn't finish is first named in the log, and how often after that."""
 MAX_ERROR_CHARACTERS = 1000
 """The limit on an error's text. An error may quote its whole record, which could make the dead letter too large."""
+
+
+class NoThread(ClientError):
+    """A blocking consumer can't call its handler."""
 
 
 def check_handler(handle: Callable[[Any], object]) -> None:
@@ -46,8 +51,17 @@ def is_own_cancellation(error: BaseException) -> bool:
 
 def is_records_fault(error: BaseException) -> bool:
     """Whether a handler's error counts against its record. Any other error would hit all records."""
-    is_general = isinstance(error, (WrongHandler, SchemaUnavailable))
+    is_general = isinstance(error, (WrongHandler, SchemaUnavailable, NoThread)) or _is_refusal_at_exit(error)
     return isinstance(error, (Exception, asyncio.CancelledError)) and not is_general
+
+
+def _is_refusal_at_exit(error: BaseException) -> bool:
+    """Whether Python has refused a thread, or work for a pool, because the main thread has ended."""
+    if not isinstance(error, RuntimeError):
+        return False
+
+    ending = " shutdown" if is_exiting() else " interpreter shutdown"  # a pool then says either
+    return str(error).endswith(ending)
 
 
 def described(error: BaseException) -> str:

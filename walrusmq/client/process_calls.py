@@ -18,6 +18,7 @@ from typing import Protocol
 from walrusmq.client.errors import Unreadable
 from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
 from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.network.frozen_clock import is_frozen
 from walrusmq.runtime.timing.clock import perf_counter
 
 CANCEL_S = 1.0
@@ -25,6 +26,9 @@ CANCEL_S = 1.0
 STANDSTILL_S = 5.0
 """An event loop that stands still for this long is logged. By default, Kafka allows sessions as short as 6 s."""
 LOOP_CHECK_S = 1.0
+DOUBT_S = 0.1
+CALM_S = 1.0
+"""A signal may fail a handler just before it stops the call. So after a calm, giving up waits for a moment."""
 
 IN_HANDLER: ContextVar[object] = ContextVar("in a handler", default=None)
 """The `ProcessCall` whose handler is calling."""
@@ -59,6 +63,10 @@ class ProcessCall(ABC):
         self._is_cut_short = False
         """Whether `run` no longer waits for the handlers to finish."""
         self._has_cancelled = False
+        self._is_closing = False
+
+        self._doubt_until = -math.inf
+        self._calm_from = -math.inf
 
     @abstractmethod
     async def _advance(self, deadline: float) -> None:
@@ -85,6 +93,21 @@ class ProcessCall(ABC):
         return self._stopped_at < math.inf
 
     @property
+    def is_ending(self) -> bool:
+        """Whether the program may be taking away what its handlers need. After `stop` alone, it waits for them."""
+        return self._is_closing or self._is_interrupted or self._is_cut_short
+
+    async def wait_in_case_of_stop(self) -> None:
+        """Call this before giving a record up, and then check `is_ending`."""
+        now = perf_counter()
+        if now >= self._calm_from:
+            self._doubt_until = now + DOUBT_S
+        self._calm_from = now + CALM_S
+
+        if now < self._doubt_until and not self.is_ending and not is_frozen(asyncio.get_running_loop()):
+            await asyncio.sleep(self._doubt_until - now)
+
+    @property
     def _stop_deadline(self) -> float:
         return self._stopped_at + self._stop_timeout_s
 
@@ -109,6 +132,11 @@ class ProcessCall(ABC):
         if not self._is_stopping:
             self._stopped_at = perf_counter()
             self._fetcher.notify()
+
+    def stop_to_close(self) -> None:
+        """Like `stop`, but the consumer is about to close."""
+        self._is_closing = True
+        self.stop()
 
     def cut_short(self) -> None:
         """Wait for no handler, not even in a thread, because the consumer is closing."""
@@ -213,7 +241,11 @@ class ProcessCall(ABC):
     def _warn_of_waiting(self) -> None:
         if running := self._name_running():
             why = "is stopping" if self._error is None else f"has failed with {described(self._error)!r}"
-            log.warning("%s %s, and waits for the handler of %s", self._subject, why, running)
+            log.warning(
+                "%s %s, and waits for the handler of %s: tell handlers to end before you stop or close the consumer,"
+                " or pass a stop_timeout_ms below %.0f",
+                *(self._subject, why, running, self._stop_timeout_s * 1000),
+            )
 
     def _report_unfinished(self) -> None:
         if running := self._name_running():
@@ -269,6 +301,9 @@ class ProcessCalls:
             return
 
         self.stop()
+        for call in self.running:
+            call.stop_to_close()
+
         try:
             for has_ended in list(self.running.values()):
                 await has_ended.wait()

@@ -2,12 +2,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
+from contextvars import ContextVar
 
 import pytest
-from support.clients.own import fill
+from support.clients.own import fill, read_records
 from support.waiting import eventually, until
 
 from walrusmq import blocking
@@ -265,3 +267,141 @@ async def test_two_calls_on_one_consumer_rest_while_there_are_no_records(bootstr
         consumer.stop_processing()
         await calls
     assert len(turns) < 200
+
+
+async def test_each_worker_keeps_a_context_of_its_own(bootstrap, topic):
+    await fill(bootstrap, topic, 200, 1, lambda number: {"key": str(number // 20)})
+    connection = ContextVar("connection")
+    connection.set(None)
+    opened, handled = [], []
+
+    async def handle(record):
+        if connection.get() is None:
+            connection.set(asyncio.Lock())
+            opened.append(connection.get())
+
+        assert not connection.get().locked()
+        async with connection.get():
+            await asyncio.sleep(0.001)
+        handled.append(record)
+
+    async def trickle():
+        for count in range(200, 210):
+            await until(lambda count=count: len(handled) == count)
+            await producer.send(topic, b"late")
+        consumer.stop_processing()
+
+    async with Consumer(bootstrap, topic) as consumer, Producer(bootstrap) as producer:
+        await asyncio.gather(consumer.process(handle, concurrency=4), trickle())
+    assert len(opened) == 4
+
+
+async def test_a_dead_letter_gets_its_topics_whole_retention(bootstrap, topic):
+    now_ms = int(time.time() * 1000)
+    timestamps = [now_ms - 3_600_000, now_ms + 600_000]
+    await fill(bootstrap, topic, 2, 1, lambda number: {"timestamp_ms": timestamps[number]})
+
+    async with Consumer(bootstrap, topic) as consumer:
+        await consumer.process(lambda record: 1 / 0, dead_letter=f"{topic}-dead", until="end")
+
+    old, early = await read_records(bootstrap, f"{topic}-dead")
+    assert now_ms <= old.timestamp < early.timestamp == timestamps[1]
+    assert old.header("dead-letter-timestamp") == b"%d" % timestamps[0]
+
+
+async def test_a_partition_reads_no_further_while_as_many_records_fail_as_it_has_workers(bootstrap, topic):
+    await fill(bootstrap, topic, 20, 1)
+    calls = []
+
+    async def handle(record):
+        calls.append(record.offset)
+        if len(calls) == 6:
+            consumer.stop_processing()
+        raise ValueError
+
+    async with Consumer(bootstrap, topic) as consumer:
+        await consumer.process(handle, concurrency=3, order="none", retries=9)
+    assert set(calls) == {0, 1, 2}
+
+
+async def test_a_retry_that_was_due_before_a_seek_never_comes(bootstrap, topic):
+    await fill(bootstrap, topic, 2, 1)
+    calls = []
+
+    async def handle(record):
+        calls.append(record.offset)
+        if len(calls) < 4:
+            raise ValueError
+
+    async def skip_first():
+        await until(lambda: calls)
+        consumer.seek(TopicPartition(topic, 0), 1)
+        calls[:] = [0]
+
+    async with Consumer(bootstrap, topic) as consumer:
+        await asyncio.gather(consumer.process(handle, retries=9, until="end"), skip_first())
+    assert calls == [0, 1, 1, 1]
+
+
+async def test_a_worker_that_stops_after_one_record_gets_past_its_poison(bootstrap, topic):
+    await fill(bootstrap, topic, 2, 1)
+
+    async def handle(record):
+        consumer.stop_processing()
+        raise ValueError
+
+    async with Consumer(bootstrap, topic) as consumer:
+        await consumer.process(handle, dead_letter=f"{topic}-dead")
+        assert (await consumer.getone()).offset == 1
+
+
+@pytest.mark.parametrize("place", ["handler", "task group", "deserializer"])
+async def test_a_named_error_uses_up_no_retry(bootstrap, topic, place):
+    await fill(bootstrap, topic, 1, 1)
+    named = ConnectionResetError()
+    errors = [KeyError(), ExceptionGroup("tasks", [KeyError(), named]) if place == "task group" else named]
+
+    def call(value):
+        if errors:
+            raise errors.pop()
+
+    async def handle(record):
+        call(record)
+
+    async with Consumer(bootstrap, topic, value_deserializer=call if place == "deserializer" else None) as consumer:
+        await consumer.process(handle, retries=1, outage_errors=[TimeoutError, ConnectionError], until="end")
+    assert not errors
+
+
+@pytest.mark.parametrize("wrong", [None, "OSError", OSError(), [OSError, int], KeyboardInterrupt])
+async def test_only_classes_of_exceptions_can_be_named(wrong):
+    with pytest.raises(TypeError, match="outage_errors takes classes of exceptions"):
+        await Consumer().process(print, outage_errors=wrong)
+
+
+async def test_a_pool_that_refuses_work_at_exit_is_no_records_fault(bootstrap, topic, monkeypatch):
+    await fill(bootstrap, topic, 2, 1)
+
+    async def handle(record):
+        with monkeypatch.context() as patch:
+            patch.setattr("concurrent.futures.thread._shutdown", True)
+            await asyncio.to_thread(print)
+
+    async with Consumer(bootstrap, topic) as consumer:
+        with pytest.raises(RuntimeError, match="interpreter shutdown"):
+            await consumer.process(handle, dead_letter=f"{topic}-dead", until="end")
+        assert (await consumer.getone()).offset == 0
+
+
+def test_threads_may_start_one_client_together(bootstrap, topic):
+    consumer = blocking.Consumer(bootstrap, topic, group=topic, on_assigned=lambda _: consumer.start())
+    together = threading.Barrier(4)
+
+    def start(_):
+        together.wait()
+        consumer.start()
+        return consumer.committed(TopicPartition(topic, 0))
+
+    with ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(start, range(4))) == [None] * 4
+    consumer.close()

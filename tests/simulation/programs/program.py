@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from contextlib import suppress
+from itertools import groupby
 
 from simulation.events import US_PER_S
 from simulation.programs import rules
@@ -112,7 +113,8 @@ class Program:
         elif script.way == "share process":
             await consumer.process(self.handle, concurrency=script.concurrency)
         else:
-            async for item in consumer.batches(2) if script.way == "batches" else consumer:
+            max_wait_ms = 300 if script.is_gathering else None
+            async for item in consumer.batches(2, max_wait_ms=max_wait_ms) if script.way == "batches" else consumer:
                 await self.handle_in_loop(item if script.way == "batches" else [item])
                 if self.is_stopping:
                     with suppress(*[Exception] * script.has("hang", "freeze")):
@@ -120,9 +122,13 @@ class Program:
                     return
 
     async def handle_in_loop(self, records):
+        for _, part in groupby(records, lambda record: record[:2]):
+            await self.handle_part(list(part), first=records[0])
+
+    async def handle_part(self, records, first):
         for record in records:
             try:
-                if not await self.handle(record, is_first=record is records[0]):
+                if not await self.handle(record, is_first=record is first):
                     return
             except Outage:
                 self.consumer.release(record) if self.script.is_shared else self.seek_back(record)
@@ -138,6 +144,10 @@ class Program:
         self.machine.note(f"begins {where} at {record.offset}")
         if is_first:
             self.check_beginning(where, record, lane)
+        else:
+            self.sought.pop(where, None)
+        if where == QUIET:
+            self.waited_s = 0
 
         self.lanes.add(lane)
         try:
@@ -153,9 +163,6 @@ class Program:
     def check_beginning(self, where, record, lane):
         hold = self.world.hold
         what = f"{self.name} begins {where} at {record.offset}"
-        if where == QUIET:
-            self.waited_s = 0
-
         if self.script.is_shared:
             hold(record.is_held or self.script.has("freeze"), rules.DUE_WORK, f"{what} without its lock")
             hold(not self.is_stopping, rules.CLEAN_STOP, what)

@@ -33,6 +33,8 @@ class Script:
     """None stands for the new group protocol."""
     has_poll_limit: bool
     is_static: bool
+    is_gathering: bool
+    """Whether its batches span partitions."""
 
     @classmethod
     def draw(cls, seed: int, chance: random.Random) -> Script:
@@ -47,6 +49,7 @@ class Script:
             assignor=chance.choice((None, None, "cooperative-sticky", "range")),
             has_poll_limit=chance.random() < 0.3 and way != "batches",
             is_static=chance.random() < 0.15,
+            is_gathering=seed % 2 == 0,
         )
 
     @property

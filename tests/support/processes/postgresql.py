@@ -15,8 +15,15 @@ from support.waiting import eventually
 
 
 @contextmanager
-def running_postgresql():
+def running_postgresql(*options):
     """Yield the server's URL without a database. Skips the test if PostgreSQL isn't installed."""
+    with postgresql_folder(*options) as running, running() as url:
+        yield url
+
+
+@contextmanager
+def postgresql_folder(*options):
+    """Yield a context manager that runs the server, each time with the same data and URL."""
     initdb = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None)
     if initdb is None:
         pytest.skip("needs PostgreSQL")
@@ -32,10 +39,15 @@ def running_postgresql():
 
         port = str(free_port())
         address = ["-h", "127.0.0.1", "-p", port]
-        serve = [programs / "postgres", "-F", "-D", folder, "-k", folder, *address]
-        with subprocess.Popen(serve, user=user, cwd=folder) as server:
-            try:
-                eventually(lambda: subprocess.call([programs / "pg_isready", "-q", *address]) == 0)
-                yield f"postgresql://test@127.0.0.1:{port}"
-            finally:
-                server.send_signal(signal.SIGINT)
+        serve = [programs / "postgres", "-F", "-D", folder, "-k", folder, *address, *options]
+
+        @contextmanager
+        def running():
+            with subprocess.Popen(serve, user=user, cwd=folder) as server:
+                try:
+                    eventually(lambda: subprocess.call([programs / "pg_isready", "-q", *address]) == 0)
+                    yield f"postgresql://test@127.0.0.1:{port}"
+                finally:
+                    server.send_signal(signal.SIGINT)
+
+        yield running

@@ -4,25 +4,49 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
 from dataclasses import dataclass
+from enum import Enum, auto
+from time import time
 from typing import Any
 
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Job
-from walrusmq.client.handlers import LAST_RETRY_S, described, is_own_cancellation, is_records_fault, require_awaitable
+from walrusmq.client.errors import Unreadable
+from walrusmq.client.handlers import described, is_own_cancellation, is_records_fault, require_awaitable
+from walrusmq.client.process_calls import ProcessCall
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
-from walrusmq.runtime.timing.backoff import Backoff
 
-FIRST_RETRY_S = 0.1
+ErrorTypes = type[Exception] | Iterable[type[Exception]]
 
 CURRENT_JOB: ContextVar[Job | None] = ContextVar("current job", default=None)
 """The job whose handler is calling, also through a task or a thread that it has started."""
 
 log = logging.getLogger("walrusmq.client")
+
+
+class Outcome(Enum):
+    """How an attempt has ended."""
+
+    HANDLED = auto()
+    GIVEN_UP = auto()
+    """The record is in the dead letters."""
+    FAILED = auto()
+    """The record has used up a retry."""
+    OUTAGE = auto()
+    VOID = auto()
+    """The attempt says nothing about its record."""
+
+
+def check_error_types(given: ErrorTypes) -> tuple[type[Exception], ...]:
+    """Return ``outage_errors`` as a tuple. Raises TypeError."""
+    types = tuple(given) if isinstance(given, Iterable) else (given,)
+    if not all(isinstance(each, type) and issubclass(each, Exception) for each in types):
+        raise TypeError(f"outage_errors takes classes of exceptions, such as ConnectionError, not {given!r}")
+    return types
 
 
 @dataclass(slots=True)
@@ -34,16 +58,23 @@ class Attempts:
     tracer: Tracer | None
     group: str | None
     retries: int
+    outage_errors: tuple[type[Exception], ...]
     dead_letters: tuple[Producer, str] | None = None
     is_cancelled: bool = False
     """Whether the handlers have been cancelled. Whatever they return or raise then, their records aren't handled."""
+    outage: str = ""
+    """The text of the latest of the ``outage_errors``."""
 
-    async def make(self, job: Job) -> float | None:
-        """Return None if the record is handled, or else the seconds until its next attempt. Raises a final error."""
+    def is_last_next(self, job: Job) -> bool:
+        """Whether one more failure makes a dead letter of the job."""
+        return self.dead_letters is not None and job.failures >= self.retries
+
+    async def make(self, job: Job, call: ProcessCall) -> Outcome:
+        """Call the handler once. Raises a final error."""
         record = job.record
         if self.deserializers.lacks_schema(record):
             await self.deserializers.try_to_load(record)
-            return 0  # the partition may have been paused or moved meanwhile
+            return Outcome.VOID  # the partition may have been paused or moved meanwhile
 
         CURRENT_JOB.set(job)
         try:
@@ -55,14 +86,26 @@ class Attempts:
         except BaseException as error:
             if self.is_cancelled or is_own_cancellation(error) or not is_records_fault(error):
                 raise
-            return await self._handle_failure(job, error)
+            return await self._handle_failure(job, error, call)
 
-        return 0 if self.is_cancelled else None
+        return Outcome.VOID if self.is_cancelled else Outcome.HANDLED
 
     def _call(self, record: Record) -> Awaitable[object]:
         return require_awaitable(self.handle(self.deserializers.of_one(record)))
 
-    async def _handle_failure(self, job: Job, error: BaseException) -> float | None:
+    def _is_outage(self, error: BaseException | None) -> bool:
+        """Also look into the errors of a deserializer and of a task group."""
+        if isinstance(error, self.outage_errors):
+            return True
+        if isinstance(error, BaseExceptionGroup):
+            return any(map(self._is_outage, error.exceptions))
+        return isinstance(error, Unreadable) and self._is_outage(error.__cause__)
+
+    async def _handle_failure(self, job: Job, error: BaseException, call: ProcessCall) -> Outcome:
+        if self._is_outage(error):
+            self.outage = described(error)
+            return Outcome.OUTAGE
+
         job.failures += 1
         may_retry = job.failures <= self.retries
         if not may_retry and self.dead_letters is None:
@@ -70,17 +113,23 @@ class Attempts:
                 raise RuntimeError(f"the handler of {job} has awaited something that was cancelled") from error
             raise error
 
+        if not may_retry:
+            await call.wait_in_case_of_stop()
+
         if job.is_stale:
             log.warning("handling %s failed after a seek or a rebalance: %r", job, described(error))
-            return 0
+            return Outcome.VOID
+
+        if call.is_ending or job.is_after_stop:
+            log.warning("handling %s failed during a stop, so the record will come again: %r", job, described(error))
+            return Outcome.VOID
 
         if may_retry:
             log.warning("handling %s failed, retrying: %r", job, described(error))
-            job.backoff = job.backoff or Backoff(FIRST_RETRY_S, LAST_RETRY_S)
-            return job.backoff.advance_s()
+            return Outcome.FAILED
 
         await self._send_dead_letter(job, error)
-        return None
+        return Outcome.GIVEN_UP
 
     async def _send_dead_letter(self, job: Job, error: BaseException) -> None:
         assert self.dead_letters is not None
@@ -90,10 +139,12 @@ class Attempts:
             "dead-letter-topic": record.topic,
             "dead-letter-partition": str(record.partition),
             "dead-letter-offset": str(record.offset),
+            "dead-letter-timestamp": str(int(record.timestamp)),
             "dead-letter-error": described(error),
         }
 
+        # With an old record's timestamp, retention could delete the dead letter at once.
+        timestamp_ms = max(int(time() * 1000), record.timestamp)
         headers = [*record.headers, *origin.items()]
-        timestamp_ms = record.timestamp if record.timestamp >= 0 else None
         await producer.send(topic, record.value, key=record.key, headers=headers, timestamp_ms=timestamp_ms)
         log.error("handling %s failed, and the record was sent to %s: %r", job, topic, described(error))

@@ -12,10 +12,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
 
-from walrusmq.client.consumer.attempts import CURRENT_JOB, Attempts
+from walrusmq.client.consumer.attempts import CURRENT_JOB, Attempts, ErrorTypes, check_error_types
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
+from walrusmq.client.consumer.gathering import BatchLimits, Gatherer
 from walrusmq.client.consumer.group.callbacks import Listener, Listeners
 from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
@@ -355,8 +356,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         if self._reader is not None:
             self._reader.progress.give_back(holder)
 
-    def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record[K, V]]]:
-        """Read records in batches, each from one partition. This is the fastest way to read.
+    def batches(
+        self, max_records: int | None = None, *, max_wait_ms: float | None = None, max_bytes: int | None = None
+    ) -> AsyncIterator[list[Record[K, V]]]:
+        """Read records in batches. This is the fastest way to read. A batch counts as handled only as a whole.
+
+        By default, a batch has the records that have arrived in one partition. With ``max_wait_ms``, it gathers those
+        of all partitions, as for a bulk insert. It then ends that long after its first record, at ``max_records``
+        (100,000), or before its keys, values and headers exceed ``max_bytes`` (16 MiB). A larger record comes alone.
 
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
         ...     async for records in consumer.batches():
@@ -366,7 +373,18 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """
         if max_records is not None:
             check_positive(max_records=max_records)
+
+        if max_wait_ms is not None:
+            return self._watch_loop(self._gather(BatchLimits.of(max_records, max_wait_ms, max_bytes)))
+        if max_bytes is not None:
+            raise ValueError("max_bytes needs max_wait_ms: pass max_wait_ms=0 for batches that don't wait")
         return self._watch_loop(self._batches(max_records))
+
+    async def _gather(self, limits: BatchLimits) -> AsyncIterator[list[Record[K, V]]]:
+        gatherer = Gatherer(self._begin_read(), limits, None if self._is_plain else self._deserializers)
+        while True:
+            self._begin_read()
+            yield await gatherer.next_batch()
 
     async def _batches(self, max_records: int | None) -> AsyncIterator[list[Record[K, V]]]:
         while True:
@@ -426,6 +444,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         order: str = "key",
         retries: int = 0,
         dead_letter: str | None = None,
+        outage_errors: ErrorTypes = (),
         until: str | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
@@ -437,6 +456,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         If ``handle`` raises, it is retried up to ``retries`` times. Then the record is sent to the topic
         ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
         is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
+
+        ``outage_errors`` names the exceptions that are no record's fault, such as your database's connection error.
+        They use up no retry, and make no dead letter. The consumer logs the outage, and backs off until it ends.
 
         This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, whose records
         then come again. In both cases, the handlers get up to ``stop_timeout_ms`` to end.
@@ -456,9 +478,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         if until is not None:
             _check_until(until)
         check_handler(handle)
+        outage_errors = check_error_types(outage_errors)
 
         reader = self._begin_read()
-        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, retries)
+        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, retries, outage_errors)
         rules = Rules(
             concurrency=concurrency,
             order=order,

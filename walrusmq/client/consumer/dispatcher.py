@@ -5,7 +5,8 @@ holds more than its running jobs only while their lanes are busy. `Dispatcher._t
 nothing is awaited between its checks and the call of the handler.
 
 A partition *winds down* at a stop or a revocation. Only its *gaps* still begin then: the jobs below one that has
-already begun. Without them, that later work couldn't be committed, and would be repeated.
+already begun. Without them, that later work couldn't be committed, and would be repeated. After ``close`` or an
+interrupt, nothing begins: the program is about to end.
 """
 
 from __future__ import annotations
@@ -14,13 +15,15 @@ import asyncio
 import math
 from collections import OrderedDict
 from collections.abc import Collection, Iterator
+from contextvars import Context, copy_context
 from typing import NamedTuple
 
-from walrusmq.client.consumer.attempts import Attempts
+from walrusmq.client.consumer.attempts import Attempts, Outcome
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import GROUP, Position
 from walrusmq.client.consumer.progress import Holdup
 from walrusmq.client.consumer.reader import GAP_SHARE, Reader
+from walrusmq.client.consumer.retries import Retries
 from walrusmq.client.consumer.window import LANE_OF, Job, Window
 from walrusmq.client.handlers import FIRST_WARNING_S, is_own_cancellation
 from walrusmq.client.metadata import TopicPartition
@@ -34,6 +37,7 @@ WAITING_PER_WORKER = 16
 MAX_WAITING_BYTES = 32 << 20
 """The limit on the waiting jobs of all partitions. Beyond it, each partition may still have one."""
 MAX_READS_PER_TURN = 256
+FINAL = (Outcome.HANDLED, Outcome.GIVEN_UP)
 
 
 class Rules(NamedTuple):
@@ -59,19 +63,25 @@ class Dispatcher(ProcessCall):
         self._rules = rules
         self._lane_of = LANE_OF[rules.order]
         self._clock = client_clock()
+        self._retries = Retries(attempts, rules.concurrency, self._retry)
 
         self._windows: dict[TopicPartition, Window] = {}
         self._waiting_bytes = 0
         self._turns: OrderedDict[Position, None] = OrderedDict()
         """The partitions that may have a job. One that has none leaves the line until it changes."""
 
-        self._workers: set[asyncio.Task[None]] = set()
+        self._workers: dict[asyncio.Task[None], Context] = {}
+        self._spare_contexts: list[Context] = []
+        """Those of ended workers. A handler may keep a connection in its context, so the next workers get them."""
+        self._new_workers = 1
+        """How many workers to add at once. It doubles for as long as they all find jobs."""
         self._busy_workers = 0
         self._yield_at = 0.0
 
     async def run(self, closing: asyncio.Lock) -> None:
         """Handle records until the end or a stop. If one fails for good, raise the handler's last exception."""
         self._reader.begin_read()
+        self._callers_context = copy_context()
         self._reader.stalls.dispatchers.add(self)
         self._fetcher.watchers.add(self._offer_turn)
         self._turns.update(dict.fromkeys(self._fetcher.readable))
@@ -99,7 +109,7 @@ class Dispatcher(ProcessCall):
             async for unfinished in self._reader.find_unfinished():
                 for position in unfinished:
                     self._offer_turn(position)
-                self._add_worker()
+                self._add_workers()
 
                 for position in unfinished:
                     while self._reader.is_unfinished(position):
@@ -110,7 +120,8 @@ class Dispatcher(ProcessCall):
             self.stop()
 
     async def _advance(self, deadline: float) -> None:
-        self._add_worker()
+        self._retries.fill_places()
+        self._add_workers()
         self._hand_over_leaving()
 
         if self._reader.fill_until > perf_counter():
@@ -135,19 +146,26 @@ class Dispatcher(ProcessCall):
             if window.is_empty:
                 del self._windows[position.where]
 
-    def _add_worker(self) -> None:
-        """Have one free worker look for a job. If it finds one, it adds the next worker."""
-        if (
-            self._turns
-            and not self._has_cancelled
-            and len(self._workers) == self._busy_workers < self._rules.concurrency
-        ):
-            worker = asyncio.create_task(self._work())
-            self._workers.add(worker)
+    def _add_workers(self) -> None:
+        """Have free workers look for jobs. If they all find one, the last adds more."""
+        free = self._rules.concurrency - self._busy_workers
+        if not free or not self._turns or self._has_cancelled or len(self._workers) > self._busy_workers:
+            return
+
+        is_loop_busy = not self._workers and self._clock.is_behind  # no handler can be the cause
+        count = 1 if self._clock.is_in_stall else min(self._new_workers, free)
+        self._new_workers = free if is_loop_busy else 2 * count
+
+        for _ in range(count):
+            context = self._spare_contexts.pop() if self._spare_contexts else self._callers_context.copy()
+            worker = asyncio.create_task(self._work(), context=context)
+            self._workers[worker] = context
             worker.add_done_callback(self._remove_worker)
 
     def _remove_worker(self, worker: asyncio.Task[None]) -> None:
-        self._workers.remove(worker)
+        self._spare_contexts.append(self._workers.pop(worker))
+        self._new_workers = 1
+
         if worker.cancelled() and not self._has_cancelled:  # the program has cancelled all tasks
             self._fail(asyncio.CancelledError())
         if self._turns or self._is_stopping:
@@ -155,12 +173,19 @@ class Dispatcher(ProcessCall):
 
     async def _work(self) -> None:
         IN_HANDLER.set(self)
-        await asyncio.sleep(0)  # with an eager task factory, this worker isn't counted yet
+        if asyncio.current_task() not in self._workers:  # an eager task factory has started it
+            await asyncio.sleep(0)
+
+        clock = self._clock
+        pulses = -1
         try:
             while self._turns:
                 if perf_counter() > self._yield_at:
-                    await self._clock.catch_up()
+                    if clock.pulses == pulses or clock.has_stalled:  # otherwise the loop ran during the last attempt
+                        await clock.catch_up()
                     self._yield_at = perf_counter() + TURN_S
+
+                pulses = clock.pulses
                 if self._turns and (job := self._take_turn()) is not None:
                     await self._attempt(job)
         except BaseException as error:  # a task would throw SystemExit out of the event loop
@@ -199,7 +224,7 @@ class Dispatcher(ProcessCall):
         del self._turns[position]
 
     def _may_fill_gap(self, window: Window) -> bool:
-        if self._error is not None or self._has_cancelled or self._fetcher.failure is not None:
+        if self.is_ending or self._fetcher.failure is not None:
             return False
 
         position = window.position
@@ -249,18 +274,18 @@ class Dispatcher(ProcessCall):
         window = self._windows[job.position.where]
         job.attempt_at = perf_counter()
         job.first_attempt_at = job.first_attempt_at or job.attempt_at
+        job.is_after_stop = self._is_stopping
 
         self._busy_workers += 1
-        self._add_worker()
+        self._add_workers()
 
-        retry_s: float | None = 0
+        outcome = Outcome.VOID
         try:
-            retry_s = await self._attempts.make(job)
+            outcome = await self._attempts.make(job, self)
         finally:
-            self._end_attempt(window, job, is_handled=retry_s is None)
+            self._end_attempt(window, job, is_handled=outcome in FINAL)
 
-        if retry_s is not None:
-            self._reader.loop.call_later(retry_s, self._retry, window, job)
+        self._retries.follow(job, outcome)
 
     def _end_attempt(self, window: Window, job: Job, *, is_handled: bool) -> None:
         if perf_counter() - job.attempt_at >= FIRST_WARNING_S:  # a handler that blocks can't be named any earlier
@@ -274,11 +299,11 @@ class Dispatcher(ProcessCall):
             self._reader.progress.advanced.set()
             self._fetcher.notify()
 
-    def _retry(self, window: Window, job: Job) -> None:
+    def _retry(self, job: Job) -> None:
         if not job.is_stale:
-            window.make_ready(job)
+            self._windows[job.position.where].make_ready(job)
             self._offer_turn(job.position)
-            self._add_worker()
+            self._add_workers()
 
     def _tasks(self) -> Collection[asyncio.Task[None]]:
         return self._workers

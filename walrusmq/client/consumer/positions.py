@@ -404,6 +404,11 @@ class Position:
                 self.error = None
             raise error.with_traceback(None)
 
+    def unpack_beyond(self, count: int) -> None:
+        """Unpack until more than ``count`` records are ready, if they have arrived."""
+        while len(self.unpacked) - self.at <= count and (self._chunks is not None or self._batches):
+            self._unpack_more()
+
     def _unpack_more(self) -> None:
         """Add the next records to those that are left, or move to the next batch."""
         start = self._after
@@ -450,6 +455,10 @@ class Position:
         for skip in self._skips:
             if skip.start < self._after:
                 records = [record for record in records if record.offset not in skip]
+
+        if self.unpacked and not self.at:  # copying them for each tiny batch would take quadratic time
+            self.unpacked += records
+            return
 
         if self.at < len(self.unpacked):
             records = self.unpacked[self.at :] + records

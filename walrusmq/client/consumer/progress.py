@@ -2,7 +2,8 @@
 
 The task or thread that got a record is its *holder*. The record is *in progress* until its holder asks for more records
 or calls ``commit()``, and is then *handled*. An exception, a cancellation or a signal never marks a record as handled.
-If another task reads meanwhile, the first holder keeps its records in progress through a *claim*.
+If another task reads meanwhile, the first holder keeps its records in progress through a *claim*. So does the holder
+of a batch from several partitions.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ _crashed: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
 class Claim(NamedTuple):
-    """A partition in which an earlier holder still has records in progress, and since when."""
+    """The partitions in which a holder has records in progress, and since when."""
 
-    position: Position
+    positions: list[Position]
     since: float
 
 
@@ -78,6 +79,18 @@ class HandedRecords:
         self.position = position
         self.read_at = perf_counter()
 
+    def claim(self, positions: list[Position]) -> None:
+        """Keep what these positions have just handed out in progress, as one batch. Call this right after `finish`."""
+        assert self._holder is not None
+        assert self._holder not in self._claims
+
+        for position in positions:
+            position.claim(self._holder)
+
+        self.position = None
+        self.read_at = perf_counter()
+        self._claims[self._holder] = Claim(positions, self.read_at)
+
     def finish(self) -> None:
         """Mark the caller's records as handled."""
         self._take_over()
@@ -108,7 +121,7 @@ class HandedRecords:
         holder = self._holder
         if position is not None and holder is not None and position.hand:
             position.claim(holder)
-            self._claims[holder] = Claim(position, self.read_at)
+            self._claims[holder] = Claim([position], self.read_at)
         self._finish_last()
         self._holder = caller
         if isinstance(caller, threading.Thread):
@@ -116,24 +129,24 @@ class HandedRecords:
 
     def _settle_claims(self) -> None:
         """End the caller's claims, and those of tasks and threads that have ended."""
-        for holder, (position, _) in list(self._claims.items()):
-            has_failed = _has_failed(holder)
-            if has_failed or holder in (self._holder, _PARENT.get()) or _has_ended(holder):
-                del self._claims[holder]
-                if has_failed and holder in position.claims:
-                    self.rewind(position)
-                position.claims.pop(holder, None)
-                self._fetcher.recheck(position)
+        for holder in list(self._claims):
+            if _has_failed(holder) or holder in (self._holder, _PARENT.get()) or _has_ended(holder):
+                self._end_claim(holder)
+
+    def _end_claim(self, holder: Holder) -> None:
+        for position in self._claims.pop(holder).positions:
+            if holder in position.claims and _has_failed(holder):
+                self.rewind(position)
+            position.claims.pop(holder, None)
+            self._fetcher.recheck(position)
 
     def give_back(self, holder: Holder) -> None:
         """Rewind to the records that were last handed out to ``holder``, because they never reached it."""
-        claim = self._claims.pop(holder, None)
-        position = self.position if holder is self._holder else None
-        if claim:
-            position = claim.position
-
-        if position:
-            self.rewind(position)
+        if (claim := self._claims.pop(holder, None)) is not None:
+            for position in claim.positions:
+                self.rewind(position)
+        elif holder is self._holder and self.position is not None:
+            self.rewind(self.position)
 
     def rewind(self, position: Position) -> None:
         """Go back to the first record that is in progress."""
@@ -159,26 +172,32 @@ class HandedRecords:
     def _end_loop(self, holder: Holder, loop: WatchedLoop) -> None:
         if self._loops.get(holder) is loop:
             self._loops.pop(holder, None)
-            if holder is self._holder and (position := self.position) is not None:
-                self._ended_loop = loop, position.at
+            if holder is self._holder:
+                self._ended_loop = loop, self._count_handed()
+
+    def _count_handed(self) -> int:
+        return 0 if (position := self.position) is None else position.at
 
     def finish_loop(self) -> None:
         """Mark the last record as handled if its loop ended with ``break`` or ``return``.
 
         The consumer calls this when its ``with`` block ends without an exception.
         """
-        if self._ended_loop is None or self.position is None:
+        if self._ended_loop is None:
             return
         loop, handed_records = self._ended_loop
         is_cancelled = isinstance(self._holder, asyncio.Task) and self._holder.cancelling()
-        if handed_records == self.position.at and not is_cancelled and loop.has_ended_with_break():
+        if handed_records == self._count_handed() and not is_cancelled and loop.has_ended_with_break():
             self._finish_last()
+            if self._holder in self._claims:
+                self._end_claim(self._holder)
 
     def holdups(self) -> Iterator[Holdup]:
         """The first record in progress of each holder."""
-        for holder, (position, since) in self._claims.items():
-            if holder in position.claims:
-                yield Holdup(position.where, position.claims[holder], _describe_holder(holder), since, since)
+        for holder, (positions, since) in self._claims.items():
+            for position in positions:
+                if holder in position.claims:
+                    yield Holdup(position.where, position.claims[holder], _describe_holder(holder), since, since)
 
         last = self.position
         if last is not None and last.hand and self._holder is not None:

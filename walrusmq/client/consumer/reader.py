@@ -107,7 +107,7 @@ class Reader:
             raise fetcher.failure
 
         if (current := progress.position) is not None and (requested is None or current in requested):
-            if self._unpack(current):
+            if self.unpack(current):
                 return current
             progress.position = None
 
@@ -117,14 +117,14 @@ class Reader:
                 if not position.is_readable:
                     return None
                 progress.begin(position)
-                has_records = self._unpack(position)
+                has_records = self.unpack(position)
                 fetcher.recheck(position)
                 return position if has_records else None
 
         await fetcher.change()
         return None
 
-    def _unpack(self, position: Position) -> bool:
+    def unpack(self, position: Position) -> bool:
         """Unpack records, and return whether there are any.
 
         A position without records goes to the back of the queue.
@@ -142,7 +142,7 @@ class Reader:
             self.progress.finish()
 
         if position.at == len(position.unpacked):
-            if not position.is_readable or (position.next_offset or 0) >= end or not self._unpack(position):
+            if not position.is_readable or (position.next_offset or 0) >= end or not self.unpack(position):
                 return None
             self.fetcher.recheck(position)
 

@@ -38,6 +38,12 @@ class Job:
     backoff: Backoff | None = None
     first_attempt_at: float = 0.0
     attempt_at: float = 0.0
+    retried_s: float = 0.0
+    """How long its failed attempts and their pauses have taken, without the waits for a worker."""
+    is_after_stop: bool = False
+    """Whether the attempt began after a stop."""
+    has_met_outage: bool = False
+    """Whether the last attempt failed with one of the ``outage_errors``."""
 
     @property
     def is_stale(self) -> bool:

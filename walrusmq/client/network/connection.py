@@ -48,6 +48,8 @@ SILENCE_S = 3.0
 """A warning is logged if a broker with a pending request is silent for this long."""
 CHECK_S = 0.5
 """How often a connection with pending requests checks whether its bytes are moving."""
+LAST_CHANCE_S = 1.0
+"""How much longer an overdue request gets after a block. Its broker may have been paused together with the client."""
 MIN_UPLOAD_BYTES = 1024
 """Sending less than this isn't progress: the kernel of a frozen broker still takes small requests."""
 MAX_RETRANSMISSIONS = 5
@@ -161,6 +163,11 @@ class Connection(asyncio.BufferedProtocol):
         self._watch: asyncio.TimerHandle | None = None
         self._watch_at = 0.0
         self._progressed_at = self._clock.monotonic()
+        self._silent_since = self._loop.time()
+        """Like ``_progressed_at``, but in real time."""
+        self._last_chance_until = math.inf
+        self._checked_at = -math.inf
+        """These two are in real time too."""
         self._written_at = -math.inf
         self._checked_upload_bytes = 0
         self._has_warned = False
@@ -446,7 +453,8 @@ class Connection(asyncio.BufferedProtocol):
         silent_s = now - self._progressed_at
         deadline = self._deadline_of(first)
         name = API_BY_KEY[first.api_key].name
-        if deadline <= now or (silent_s >= first.timeout_s / 2 and self._is_path_lost()):
+        is_overdue = deadline <= now or self._check_real_silence()
+        if is_overdue or (silent_s >= first.timeout_s / 2 and self._is_path_lost()):
             self._time_out(f"no answer to {name} in time: the broker is stuck, or the network is down")
             return
 
@@ -455,6 +463,20 @@ class Connection(asyncio.BufferedProtocol):
             if first.api_key not in WAIT_FOR_OTHERS:
                 log.warning("%s has been silent for %g s, and owes an answer to %s", self.address, SILENCE_S, name)
         self._check_at(min(deadline, now + CHECK_S))
+
+    def _check_real_silence(self) -> bool:
+        """Whether a request that has left this process is overdue, however seldom the event loop has run."""
+        if self._is_congested or not self._unanswered:
+            return False
+
+        # The previous check counts, since the socket has been read after it.
+        if self._checked_at >= self._last_chance_until:
+            return True
+
+        self._checked_at = now = self._loop.time()
+        if now - self._silent_since >= self._unanswered[0].timeout_s:
+            self._last_chance_until = min(self._last_chance_until, now + LAST_CHANCE_S)
+        return False
 
     def _check_upload(self) -> None:
         """Count it as progress if fewer bytes wait for the network than at the last check."""
@@ -492,7 +514,10 @@ class Connection(asyncio.BufferedProtocol):
 
     def _note_progress(self) -> None:
         """Restart the timeouts and the warning of silence. While throttled, they start when the pause ends."""
-        self._progressed_at = max(self._clock.monotonic(), self.throttled_until)
+        now = self._clock.monotonic()
+        self._progressed_at = max(now, self.throttled_until)
+        self._silent_since = self._loop.time() + self._progressed_at - now
+        self._last_chance_until = math.inf
 
     def _throttle(self, pause_s: float) -> None:
         """Send nothing for this long, and extend the deadlines of pending requests by the same time."""

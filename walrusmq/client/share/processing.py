@@ -222,22 +222,23 @@ class Worker(ProcessCall):
         After `HUNG_S`, mark them as hung, unless the running job is itself on its last delivery.
         """
         hung_at = math.inf if self._is_alone else perf_counter() + HUNG_S
-        if await self._stays_busy_until(min(perf_counter() + SILENCE_S, hung_at)):
-            log.warning(
-                "a job on its last delivery must run alone, and waits for the handler of %s", self._name_running()
-            )
+        warning = asyncio.get_running_loop().call_later(SILENCE_S, self._warn_of_last_delivery)
 
-        if await self._stays_busy_until(hung_at):
-            log.error("the handler of %s seems to hang, so last deliveries no longer wait for it", self._name_running())
-            self._hung.update(self._running)
+        try:
+            while self._is_busy and not self._is_stopping and self._fetcher.failure is None:
+                if perf_counter() < hung_at:
+                    await self._wait_for_change(hung_at)
+                else:
+                    self._mark_hung()
+        finally:
+            warning.cancel()
 
-    async def _stays_busy_until(self, deadline: float) -> bool:
-        """Wait for the handlers. False if they end, or the worker stops or fails, before the deadline."""
-        while self._is_busy and not self._is_stopping and self._fetcher.failure is None:
-            if perf_counter() >= deadline:
-                return True
-            await self._wait_for_change(deadline)
-        return False
+    def _warn_of_last_delivery(self) -> None:
+        log.warning("a job on its last delivery must run alone, and waits for the handler of %s", self._name_running())
+
+    def _mark_hung(self) -> None:
+        log.error("the handler of %s seems to hang, so last deliveries no longer wait for it", self._name_running())
+        self._hung.update(self._running)
 
     async def _start_queued(self) -> None:
         await self._fetcher.flush()  # the next job may kill the worker
@@ -259,7 +260,7 @@ class Worker(ProcessCall):
 
     async def _do(self, record: Record, lock: AcquisitionLock) -> None:
         IN_HANDLER.set(self)
-        if self._clock.is_behind:
+        if self._clock.has_stalled:
             await self._clock.catch_up()
         if not self._may_begin(lock):
             return
@@ -270,7 +271,7 @@ class Worker(ProcessCall):
             if is_own_cancellation(error):
                 raise
             if is_records_fault(error):
-                self._handle_failure(lock, error)
+                await self._handle_failure(lock, error)
             else:  # stop the worker, or it would use up the deliveries of every job
                 self._fail(error)
         else:
@@ -283,10 +284,14 @@ class Worker(ProcessCall):
             return False
         return not self._is_interrupted and not (self._is_stopping and lock.limit.can_put_back)
 
-    def _handle_failure(self, lock: AcquisitionLock, error: BaseException) -> None:
-        if self._is_interrupted:  # our cancellation or Ctrl-C may have caused the failure, so the job is put back
+    async def _handle_failure(self, lock: AcquisitionLock, error: BaseException) -> None:
+        if lock.is_last:
+            await self.wait_in_case_of_stop()
+
+        if self.is_ending:  # that may have caused the failure, so the job is put back
             log.warning("handling %s failed as the worker stopped: %r", lock, described(error), exc_info=error)
             return
+
         is_retried = lock.ack_type is None and not lock.is_last
         delay_s = self._rules.delay_s(lock.delivery_count, lock.limit.deliveries) if is_retried else 0
         then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""

@@ -12,6 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
@@ -26,6 +27,14 @@ log = logging.getLogger("walrusmq.client")
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+
+def run_into(future: Future[R], job: Callable[[], R]) -> None:
+    """Run a job, and give its result or its error to the future."""
+    try:
+        future.set_result(job())
+    except BaseException as error:
+        future.set_exception(error)
 
 
 class ThreadPerJob(ThreadPoolExecutor):
@@ -69,12 +78,7 @@ class ThreadPerJob(ThreadPoolExecutor):
         future: Future[R] = Future()
         future.set_running_or_notify_cancel()
 
-        def run() -> None:
-            try:
-                future.set_result(fn(*args, **kwargs))
-            except BaseException as error:
-                future.set_exception(error)
-
+        run = partial(run_into, future, partial(fn, *args, **kwargs))
         if not try_to_start(run, "walrusmq job"):
             self._run_without_new_thread(run)
         return future

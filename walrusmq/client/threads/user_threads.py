@@ -7,7 +7,8 @@ import contextvars
 import inspect
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import wait
+from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.client.consumer.consumer import Consumer
@@ -16,6 +17,7 @@ from walrusmq.client.handlers import (
     check_handler,
 )
 from walrusmq.client.share.consumer import ShareConsumer
+from walrusmq.client.threads.handler_threads import HandlerThreads
 from walrusmq.runtime.work.tasks import shielded
 
 R = TypeVar("R")
@@ -56,24 +58,22 @@ def process_in_threads(
     check_handler(handle)
     consumer._calls.has_threads = True
     is_running = threading.Lock()
-    calls: set[Future[None]] = set()
 
     async def in_thread(record: Any) -> None:
         context = contextvars.copy_context()
-        calls.add(future := threads.submit(lambda: context.run(call_in_thread, handle, record)))
-        future.add_done_callback(calls.discard)
+        future = threads.submit(partial(context.run, call_in_thread, handle, record))
         await shielded(asyncio.wrap_future(future))
 
     async def work() -> None:
         with is_running:
             await consumer.process(in_thread, **rules)
 
-    threads = ThreadPoolExecutor(max(rules["concurrency"], 1))
+    threads = HandlerThreads(max(rules["concurrency"], 1))
     try:
         run(work())
     except Closed:
         if not consumer._calls.is_abandoned:  # a handler has closed the consumer
-            wait(calls.copy(), rules["stop_timeout_ms"] / 1000)
+            wait(threads.calls.copy(), rules["stop_timeout_ms"] / 1000)
         raise
     except BaseException:
         try:
@@ -84,4 +84,4 @@ def process_in_threads(
         is_running.release()
         raise
     finally:
-        threads.shutdown(wait=not calls)
+        threads.close()
