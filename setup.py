@@ -8,25 +8,40 @@ from setuptools import find_packages, setup
 from setuptools.command.editable_wheel import editable_wheel
 
 FOLDERS = ("broker", "consensus", "metrics", "protocol", "segments")
+SEARCH_FOLDER = Path(".editable")
+"""An editable install adds this to ``sys.path``. The clone itself would expose names such as ``metrics``."""
 
 
 class EditableWithLinks(editable_wheel):
-    """Also links the folders into ``walrusmq/``, where type checkers and editors look. Git ignores the links."""
+    """Also makes links for type checkers and editors, which run no import hook. Git ignores the links."""
 
     def run(self) -> None:
         for name in FOLDERS:
-            link = Path("walrusmq", name)
-            if link.is_dir():
-                continue
-            link.unlink(missing_ok=True)
-            try:
-                if os.name == "nt":  # unlike a symbolic link, a junction needs no special right
-                    subprocess.run(["cmd", "/c", "mklink", "/J", link, Path(name).resolve()], check=True)
-                else:
-                    link.symlink_to(Path("..", name))
-            except (OSError, subprocess.CalledProcessError) as error:
-                self.warn(f"Can't link {link}, so WalrusMQ will run, but type checkers won't find {name}/: {error}")
+            self._link(Path("walrusmq", name))
+        self._link(SEARCH_FOLDER / "walrusmq")
+
         super().run()
+
+    def _link(self, link: Path) -> None:
+        """Link to the top-level folder of the same name."""
+        if link.is_dir():
+            return
+
+        try:
+            link.parent.mkdir(exist_ok=True)
+            link.unlink(missing_ok=True)
+            if os.name == "nt":  # unlike a symbolic link, a junction needs no special right
+                subprocess.run(["cmd", "/c", "mklink", "/J", link, Path(link.name).resolve()], check=True)
+            else:
+                link.symlink_to(Path("..", link.name))
+        except (OSError, subprocess.CalledProcessError) as error:
+            self.warn(f"Can't link {link}, so WalrusMQ will run, but type checkers won't find {link.name}/: {error}")
+
+    def _install_namespaces(self, installation_dir: str, pth_prefix: str) -> None:
+        """This is the only step in which setuptools lets a command add a ``.pth`` file. We have no namespaces."""
+        folder = str(SEARCH_FOLDER.resolve())
+        if folder.isascii():  # some versions of Python read the file in the locale's encoding, and could fail to start
+            Path(installation_dir, f"{pth_prefix}-search.pth").write_text(f"{folder}\n")
 
 
 packages = {"walrusmq", *(f"walrusmq.{name}" for name in find_packages("walrusmq"))}

@@ -8,7 +8,7 @@ from collections.abc import Iterator, MutableSequence
 from importlib.machinery import ModuleSpec, PathFinder
 
 FOLDERS = ("broker", "consensus", "metrics", "protocol", "segments")
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 #: An entry of the package's ``__path__`` that stands for the folders. No such file exists.
 ENTRY = os.path.join(ROOT, "walrusmq", "<top-level folders>")
 

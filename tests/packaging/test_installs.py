@@ -173,6 +173,20 @@ def test_an_editable_install_links_the_folders_for_type_checkers(clone: Path) ->
         assert (clone / "walrusmq" / name).samefile(clone / name)
 
 
+def test_an_editable_install_is_on_the_search_path_with_no_other_name(clone: Path, tmp_path: Path) -> None:
+    """Type checkers look only there. It also keeps a clone named walrusmq from hiding the package."""
+    (tmp_path / "walrusmq").mkdir()
+    program = (
+        "from walrusmq import Producer; from importlib.machinery import PathFinder\n"
+        "print(PathFinder.find_spec('metrics'), PathFinder.find_spec('walrusmq').origin, sep='\\n')"
+    )
+
+    other, found = run(clone / ".venv" / "bin" / "python", "-c", program, cwd=tmp_path).splitlines()
+
+    assert other == "None"
+    assert Path(found).samefile(clone / "walrusmq" / "__init__.py")
+
+
 @pytest.mark.parametrize("form", ["clone", *soak_only("zip", "git+file")])
 def test_a_copy_as_windows_makes_it_installs(source: Path, tmp_path: Path, form: str) -> None:
     """It has no symbolic links, and the clone's lines end in CR LF."""
