@@ -22,7 +22,12 @@ from interop.compat.programs import Workshop
 from support import seeds
 from support.background_errors import no_background_errors  # noqa: F401 (a fixture for all tests)
 from support.nodes import through_gateway
-from support.skips import pytest_addoption, pytest_check_skipped_file, pytest_runtest_makereport  # noqa: F401 (hooks)
+from support.skips import (  # noqa: F401 (hooks)
+    pytest_addoption,
+    pytest_check_skipped_file,
+    pytest_open_ledger,
+    pytest_runtest_makereport,
+)
 from support.systems import IS_LINUX
 from support.timing.more_time import MORE_TIME
 from support.waiting import PATIENCE_S

@@ -1,0 +1,42 @@
+"""Runs the last release's own tests of the clients, the test kit and the commands against this code.
+
+    PYTHONPATH=tests python -m support.releases.released_tests [PYTEST ARGUMENTS]
+
+A change can edit today's tests until they pass, but not those. The exceptions are listed in
+``tests/releases/changed_tests.toml``.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+
+from support.releases.last_release import ROOT, SOURCE_FOLDERS, last_release
+
+PUBLIC = "tests/client tests/testing tests/cli"
+
+
+def main(arguments: list[str]) -> int:
+    release = last_release()
+    changed = tomllib.loads((ROOT / "tests" / "releases" / "changed_tests.toml").read_text("utf-8")).get(release, {})
+    for test, reason in changed.items():
+        print(f"left out: {test}: {reason}", flush=True)
+
+    with tempfile.TemporaryDirectory() as folder:
+        archive = subprocess.check_output(["git", "archive", release], cwd=ROOT)
+        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+        for name in SOURCE_FOLDERS:
+            shutil.rmtree(Path(folder, name))
+            Path(folder, name).symlink_to(ROOT / name)
+
+        left_out = [f"--deselect={test}" if "::" in test else f"--ignore={test}" for test in changed]
+        command = [sys.executable, "-m", "pytest", "-q", "-ra", "-o", f"testpaths={PUBLIC}", *left_out, *arguments]
+        environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+        return subprocess.call(command, cwd=folder, env=environment)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
