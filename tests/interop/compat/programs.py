@@ -59,7 +59,9 @@ class Client:
 #: What has to be on the path, by toolchain.
 TOOLS = {
     "connect": ("java", "mvn"),
+    "connectors": ("java", "mvn"),
     "exactly_once": ("java", "javac", "mvn", "go"),
+    "flink": ("java", "javac", "mvn"),
     "go": ("go",),
     "java": ("java", "javac", "jar", "mvn"),
     "node": ("node", "npm"),
