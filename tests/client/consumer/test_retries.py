@@ -1,0 +1,126 @@
+"""The rules for the time between two attempts, on a clock that the test moves."""
+
+import asyncio
+import heapq
+from itertools import count
+
+import pytest
+
+from walrusmq.client import Record, TopicPartition
+from walrusmq.client.consumer.attempts import Attempts, Outcome
+from walrusmq.client.consumer.positions import USER, Position
+from walrusmq.client.consumer.retries import Retries
+from walrusmq.client.consumer.window import Job
+
+
+class Bench:
+    """Two places, and two retries for each record."""
+
+    def __init__(self):
+        self.now_s = 0
+        self.timers, self.ready, self.numbers = [], [], count()
+        self.positions = [Position(TopicPartition("t", number), b"", 0, 0) for number in range(2)]
+        self.attempts = Attempts(None, None, None, None, retries=2, outage_errors=(), dead_letters=(None, "dead"))
+
+    def call_later(self, delay_s, *call):
+        heapq.heappush(self.timers, (self.now_s + delay_s, next(self.numbers), call))
+
+    def wait(self, seconds):
+        """Return the jobs that have become ready."""
+        end_s = self.now_s + seconds
+        while self.timers and self.timers[0][0] <= end_s + 1e-9:
+            self.now_s, _, (callback, *arguments) = heapq.heappop(self.timers)
+            callback(*arguments)
+
+        self.now_s = end_s
+        ready = [job for job in self.ready if not job.is_stale]
+        self.ready.clear()
+        return ready
+
+    def jobs(self, number, partition=0):
+        position = self.positions[partition]
+        position.begin(0)
+        return [Job(Record("t", partition, 0, 0, None, None), None, position, position.epoch) for _ in range(number)]
+
+    def end(self, jobs, outcome):
+        """Each attempt has taken a second."""
+        for job in jobs:
+            job.attempt_at = self.now_s - 1
+            job.failures += outcome is Outcome.FAILED
+            self.retries.follow(job, outcome)
+        return jobs
+
+    def fail_twice(self, jobs):
+        assert self.end(jobs, Outcome.FAILED) == self.wait(0.1)
+        self.end(jobs, Outcome.FAILED)
+        assert not self.wait(0.19)
+        return self.wait(0.01)
+
+
+@pytest.fixture
+def bench(monkeypatch):
+    bench = Bench()
+    monkeypatch.setattr("walrusmq.client.consumer.retries.perf_counter", lambda: bench.now_s)
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio, "get_running_loop", lambda: bench)
+        bench.retries = Retries(bench.attempts, 2, bench.ready.append)
+    return bench
+
+
+@pytest.mark.parametrize(("failing", "begun"), [(10, 10), (11, 2)])
+def test_last_attempts_are_rationed_only_while_most_attempts_fail(bench, failing, begun):
+    jobs = bench.jobs(failing)
+    assert bench.fail_twice(jobs) == jobs[:begun]
+
+    bench.end(bench.jobs(1), Outcome.HANDLED)
+    assert bench.wait(0) == jobs[begun:]
+
+
+def test_without_dead_letters_nothing_is_rationed(bench):
+    bench.attempts.dead_letters = None
+    assert len(bench.fail_twice(bench.jobs(30))) == 30
+
+
+def test_a_failed_last_attempt_keeps_its_place_for_as_long_as_its_retries_took(bench):
+    jobs = bench.jobs(30)
+    first, second = bench.fail_twice(jobs)
+
+    bench.end([first], Outcome.HANDLED)
+    assert bench.wait(60) == [jobs[2]]
+
+    bench.end([second], Outcome.GIVEN_UP)
+    assert (bench.wait(2.29), bench.wait(0.01)) == ([], [jobs[3]])
+
+
+@pytest.mark.parametrize("change", [lambda position: position.holds.add(USER), lambda position: position.seek(0)])
+def test_a_paused_or_moved_partition_takes_no_place(bench, change):
+    others = bench.jobs(5, partition=1)
+    bench.fail_twice(bench.jobs(30) + others)
+
+    change(bench.positions[0])
+    bench.retries.fill_places()
+    assert bench.wait(60) == others[:2]
+
+
+def test_in_an_outage_a_partition_tries_one_record_after_each_pause_until_one_gets_through(bench, caplog):
+    bench.wait(100)
+    jobs = bench.end(bench.jobs(3), Outcome.OUTAGE)
+
+    for turn, pause_s in enumerate([0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5, 5, 5, 5, 5, 5]):
+        assert not bench.wait(pause_s - 0.01)
+        assert bench.end(bench.wait(0.01), Outcome.OUTAGE) == [jobs[turn % 3]]
+    assert caplog.text.count("waits out an outage") == 2
+
+    bench.end(bench.wait(5), Outcome.HANDLED)
+    assert bench.end(bench.wait(0), Outcome.HANDLED) == jobs[1:]
+    assert caplog.messages[2:] == ["process() carries on after an outage of 41.3 s"]
+
+    assert bench.end(bench.jobs(1), Outcome.OUTAGE) == bench.wait(0.1)
+    assert caplog.text.count("waits out an outage") == 3
+
+
+def test_an_outage_leaves_no_timer_behind_a_moved_partition(bench):
+    bench.end(bench.jobs(3), Outcome.OUTAGE)
+    bench.positions[0].seek(0)
+
+    assert (bench.wait(0.1), bench.timers) == ([], [])
