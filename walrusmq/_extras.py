@@ -4,6 +4,9 @@ WalrusMQ isn't on PyPI, so pip can't find an extra by the package's name. The ad
 instead, which works however WalrusMQ was installed. A test compares them with ``pyproject.toml``.
 """
 
+import os
+import sys
+
 LIBRARIES = {
     "certificates": ["cryptography>=42"],
     "codecs": ["cramjam>=2.8"],
@@ -24,4 +27,13 @@ LIBRARIES = {
 def the_extra(name: str) -> str:
     """The end of a sentence such as "zstd needs …": the extra's name, and the command that installs it."""
     libraries = " ".join(f'"{library}"' for library in LIBRARIES[name])
-    return f'the extra "{name}": pip install {libraries}'
+    return f'the extra "{name}": {_installer()} {libraries}'
+
+
+def _installer() -> str:
+    """pipx and ``uv tool`` give each program an environment of its own, which the user's pip doesn't reach."""
+    if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
+        return f"pipx inject {os.path.basename(sys.prefix)}"
+    if os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
+        return f'uv pip install --python "{sys.prefix}"'
+    return "pip install"
