@@ -44,7 +44,7 @@ def run_time_texts(image: ImageState, node_id: int) -> dict[str, str]:
     if node is None or node.profile is None:  # the cluster's values don't take it into account yet
         return texts
 
-    for name in image.contenders.keys() & DATA_SETTINGS:
+    for name in sorted(image.contenders.keys() & DATA_SETTINGS):
         shared = image.node_configs.get(ALL_NODES, {}).get(name, clusters_text(image, name))
         winner = _keeping_most(name, [shared if text is SHARED else text for text in image.contenders[name]])
         if winner is None or meaning_of(name, texts.get(name, shared)) == meaning_of(name, winner):

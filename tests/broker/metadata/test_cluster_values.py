@@ -223,6 +223,23 @@ def test_a_stated_default_is_a_difference_only_if_the_real_default_depends_on_th
     assert any(differences.differing_values(founded({}, {name: 1}).image)) == differs
 
 
+def test_a_younger_members_edit_counts_if_the_founder_states_nothing():
+    members = founded({}, FOREVER)
+    members.start(2, HOUR)
+    assert members.all_use(HOUR)
+
+
+def test_a_node_follows_the_run_time_values_of_another_only_once_its_own_settings_count():
+    members = Members({}, {RETENTION: "30d"})
+    members.upgrade([1])
+    configs = [NamedValue(name=name, value="-1") for name in ("log.retention.bytes", RETENTION)]
+    members.apply(SetConfigs(resource_type=ResourceType.BROKER, name="1", configs=configs))
+    assert members.texts(RETENTION) == ["-1", "2592000000"]
+
+    members.upgrade([2])
+    assert members.all_use(FOREVER)
+
+
 def test_level_9_keeps_its_rule_which_takes_a_removal_for_an_agreement():
     for level, expected in ((9, HOUR), (10, FOREVER)):
         members = founded(FOREVER, HOUR, level=level)
