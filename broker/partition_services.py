@@ -99,7 +99,11 @@ class PartitionServices:
         )
         self._monitor = Monitor(parts, self.led, self.rollovers, self.retention, store)
         self._rebalancing = Rebalancing(
-            parts, self.requested_rollovers, cluster.call, move_replica=lambda move: self.repair().changes.move(move)
+            parts,
+            self.requested_rollovers,
+            cluster.call,
+            move_replica=lambda move: self.repair().changes.move(move),
+            files=store.files,
         )
         self.cleaner = Cleaner(parts, lambda: self.repair().changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.repair().transfers)

@@ -3,6 +3,7 @@
 The overview page, ``walrusmq doctor`` and Prometheus all read it from here. Nothing runs unless one of them asks.
 
 - ``cluster_activity`` asks all nodes, and each reports its ``own_activity`` and ``record_times``.
+  ``unreported`` finds what their reports lack.
 - ``lag`` measures how far groups are behind. ``hidden_offsets`` finds transaction markers, which don't count as lag.
 - ``kafka_metrics`` writes all this under kafka_exporter's names.
 """

@@ -8,6 +8,7 @@ from copy import copy
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.activity.record_times import sealed_at
+from walrusmq.broker.activity.unreported import Unreported, find_unreported
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.nodes import clock_ahead_ms
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 
 TIMEOUT_MS = 900
 """A node that takes longer to respond counts as silent. Its previous report stays in use."""
+RETRY_PAUSES_S = (0.01, 0.04, 0.15, 0.4)
+"""The pauses before the leaders are asked again for partitions that have moved, or are still loading."""
 
 
 class OpenEnd(NamedTuple):
@@ -61,6 +64,8 @@ class ClusterActivity:
         self._image = node.image
         self._clock = node.clock
         self._call_peer = node.cluster.call
+        self._slicer = node.slicer
+        self._failovers = node.failovers
         self._own = own
         self._request = DescribeActivityRequest(include_health=include_health)
         self._extra_timeout_ms = extra_timeout_ms
@@ -75,21 +80,34 @@ class ClusterActivity:
         """The partitions with transactions near their ends, by topic id and index."""
         self.silent: dict[int, str] = {}
         """The live nodes that didn't answer the last time, and why."""
+        self.unreported = Unreported()
+        self._reports: list[DescribeActivityResponse] = []
+        """The reports of the last refresh, oldest first. A node that was asked again has several."""
 
     async def refresh(self) -> dict[bytes, list[int]]:
         """Ask all nodes. Returns the partitions that have changed since the last time: indexes by topic id."""
         ids = [node.id for node in self._image.live_nodes]
-        responses = dict(zip(ids, await asyncio.gather(*map(self._describe, ids)), strict=True))
+        silent: dict[int, str] = {}
+        answers = await self._ask_each(ids, silent)
+        kept = [(node_id, self.nodes[node_id]) for node_id in silent if node_id in self.nodes]
 
-        self.silent = {node_id: response for node_id, response in responses.items() if isinstance(response, str)}
-        self.nodes = {
-            node_id: reported
-            for node_id in ids
-            if (reported := self._latest_report(node_id, responses[node_id])) is not None
-        }
+        for pause_s in (*RETRY_PAUSES_S, None):
+            reports = [report for _, report in kept + answers]
+            unreported = await self._slicer.run(find_unreported(self._image, reports, self.transactional))
+            if pause_s is None or not await self._find_owing_nodes(unreported, silent):
+                break
+
+            await asyncio.sleep(pause_s)
+            owing = await self._find_owing_nodes(unreported, silent)
+            answers += await self._ask_each([node_id for node_id in ids if node_id in owing], silent)
+
+        self.silent = silent
+        self.nodes = dict(sorted(dict(kept + answers).items()))
+        self.unreported = unreported
+        self._reports = reports
         self.transactional = {
             (partition.topic_id, partition.index): partition
-            for reported in self.nodes.values()
+            for reported in reports
             for partition in reported.transactional
         }
 
@@ -97,10 +115,36 @@ class ClusterActivity:
             del self._ends[topic_id]
 
         changed: dict[bytes, list[int]] = {}
-        for response in responses.values():
-            if isinstance(response, DescribeActivityResponse):
-                self._merge(response, changed)
+        for _, report in answers:
+            self._merge(report, changed)
         return changed
+
+    async def _ask_each(self, ids: list[int], silent: dict[int, str]) -> list[tuple[int, DescribeActivityResponse]]:
+        """Return the nodes' reports, and add the nodes that give none to ``silent``."""
+        answers = []
+        for node_id, response in zip(ids, await asyncio.gather(*map(self._describe, ids)), strict=True):
+            if isinstance(response, str):
+                silent[node_id] = response
+            else:
+                answers.append((node_id, response))
+        return answers
+
+    async def _find_owing_nodes(self, unreported: Unreported, silent: dict[int, str]) -> set[int]:
+        """The nodes that lead an unreported partition, or are about to. In a lasting outage, there are none."""
+        owing: set[int] = set()
+        keys = [*unreported.group_shards, *unreported.transaction_shards, *unreported.partitions]
+        async for topic_id, index in self._slicer.each(keys):
+            topic = self._image.topics.get(topic_id)
+            if topic is None or index >= len(topic.partitions):
+                continue
+
+            partition = topic.partitions[index]
+            if self._image.has_leader(partition):
+                owing.add(partition.open.leader)
+            elif self._failovers.is_under_way(partition):
+                owing.update(filter(self._image.is_live, partition.open.members))
+
+        return owing - silent.keys()
 
     def answering(self) -> set[int]:
         """The ids of the live nodes that aren't silent."""
@@ -133,7 +177,7 @@ class ClusterActivity:
         """List the long-running transactions that a viewer may see, the oldest first."""
         found = {
             transaction.transactional_id: transaction
-            for reported in self.nodes.values()
+            for reported in self._reports
             for transaction in reported.transactions
         }
         seen = []
@@ -146,9 +190,6 @@ class ClusterActivity:
                     if not is_internal(written.topic) and access.sees(written.topic)
                 ]
         return seen
-
-    def _latest_report(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
-        return self.nodes.get(node_id) if isinstance(answer, str) else answer
 
     def _merge(self, answer: DescribeActivityResponse, changed: dict[bytes, list[int]]) -> None:
         reported = answer.partitions
@@ -169,7 +210,7 @@ class ClusterActivity:
     def groups(self) -> list[GroupActivity]:
         """The reported groups: first those with members, then those that committed last. So limits drop the dead."""
         # Two nodes may report a group while it moves.
-        found = {group.group_id: group for reported in self.nodes.values() for group in reported.groups}
+        found = {group.group_id: group for reported in self._reports for group in reported.groups}
         return sorted(found.values(), key=lambda group: (not group.members, -group.committed_ms))
 
     async def record_times(self, records: Iterable[RecordPlace]) -> dict[RecordPlace, int]:

@@ -73,6 +73,9 @@ class KafkaMetrics:
         self._left_out["running_groups"] = sum(
             report.running_groups_left_out for report in self._activity.nodes.values()
         )
+        self._left_out["group_shards"] = len(self._activity.unreported.group_shards)
+        self._left_out["transaction_shards"] = len(self._activity.unreported.transaction_shards)
+        self._left_out["unreported_partitions"] = len(self._activity.unreported.partitions)
         for kind, count in self._left_out.items():
             self._add(kafka_names.LEFT_OUT, f'kind="{kind}"', count)
 

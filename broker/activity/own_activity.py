@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from heapq import heappush, heappushpop, nlargest
 from itertools import islice
 from typing import TYPE_CHECKING, cast
@@ -11,8 +11,9 @@ import walrusmq
 from walrusmq.broker.activity.hidden_offsets import HiddenOffsets
 from walrusmq.broker.activity.record_times import describe_record_times
 from walrusmq.broker.metadata.offset_gaps import gaps_of
-from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal
 from walrusmq.client.offsets.gaps import count_between
+from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
@@ -34,19 +35,22 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesRequest,
     DescribeRecordTimesResponse,
 )
+from walrusmq.runtime.timing.time_slicer import batches
+from walrusmq.runtime.work.background import import_missing
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.coordination.shards import S, Shards
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.group import Group
     from walrusmq.broker.groups.share.share_group import ShareGroup
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.partitions.led_partitions import Topic
     from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.consensus.transport.hello import Peer
     from walrusmq.runtime.timing.time_slicer import Steps
+    from walrusmq.segments.leader.partition import Partition
 
 MAX_GROUPS = 1_000
 """The limit on groups in one response. Those that have been idle the longest are left out."""
@@ -54,6 +58,7 @@ MAX_GROUP_OFFSETS = 50_000
 """The limit on committed offsets and members in one response."""
 MAX_IN_FLIGHT = 5_000
 """The limit on share groups' partitions with records in flight in one response."""
+PARTITIONS_PER_STEP = 256
 LAST_OFFSET = 2**63 - 1
 MAX_REPAIRS = 100
 """The limit on repairs in one response."""
@@ -131,17 +136,23 @@ class OwnActivity:
                 DiskFailure(node_id=node_id, problem=why) for node_id, why in self._node.cluster.failing_disks().items()
             ],
             unstored_age_ms=self._node.diagnostics.unstored_age_ms(),
+            group_shards=ListedShards(count=0),
+            transaction_shards=ListedShards(count=0),
         )
         if request.include_health:
             described.health = self._health()
 
         if (sealed := self._sealed()) is not None:
             self._add_repairs(described, sealed)
+
+        # One list serves both steps, so a partition that arrives in between isn't reported without its transactions.
+        led = list(self._led)
         if (transactions := self._node.transactions.started) is not None:
             await self._add_transactions(described, transactions)
-            await self._add_hidden_offsets(described)
-        async for partitions in self._slicer.each(list(self._led.by_id.values())):
+            await self._add_hidden_offsets(described, led)
+        async for partitions in self._slicer.each(batches(led, PARTITIONS_PER_STEP)):
             _add_partitions(described.partitions, partitions)
+
         await self._add_groups(described)
         if (deliveries := self._node.shares.started) is not None:
             busy = islice((queue for queue in deliveries.queues() if queue.in_flight), MAX_IN_FLIGHT)
@@ -152,7 +163,9 @@ class OwnActivity:
         return described
 
     async def _add_transactions(self, described: DescribeActivityResponse, coordinator: TransactionCoordinator) -> None:
+        shards = coordinator.shards.loaded
         opened = await self._slicer.run(coordinator.open_transactions())
+        described.transaction_shards = _covered(coordinator.shards, shards)
         now_ms = coordinator.shards.now_ms()
 
         async for key, transaction in self._slicer.each(
@@ -173,8 +186,8 @@ class OwnActivity:
                     )
                 )
 
-    async def _add_hidden_offsets(self, described: DescribeActivityResponse) -> None:
-        scans = await self._hidden_offsets.scan([led for led in self._led if not is_internal(led.topic)])
+    async def _add_hidden_offsets(self, described: DescribeActivityResponse, led: list[Partition]) -> None:
+        scans = await self._hidden_offsets.scan([partition for partition in led if not is_internal(partition.topic)])
         room = max(1, MAX_HIDDEN_RUNS // max(1, sum(bool(scan.hidden) for scan in scans.values())))
 
         async for partition, scan in self._slicer.each(scans.items()):
@@ -212,11 +225,18 @@ class OwnActivity:
         ][:MAX_REPAIRS]
 
     async def _add_groups(self, described: DescribeActivityResponse) -> None:
-        coordinator = self._node.groups.started
-        if coordinator is None or coordinator.is_loading:
+        if OFFSETS_TOPIC not in self._node.image.topics_by_name:
             return
 
-        groups = coordinator.groups()
+        # Groups may have moved here before any client has asked this node about one.
+        await import_missing(["walrusmq.broker.groups.coordinator"])
+        is_serving = not (self._led.is_starting or self._node.fetches.is_ending_waits)
+        coordinator = self._node.groups() if is_serving else self._node.groups.started
+        if coordinator is None:
+            return
+
+        shards = coordinator.shards.loaded
+        groups = [group for shard in shards for group in shard.groups.values()]
         room = MAX_GROUP_OFFSETS
         most_active, running = await self._slicer.run(_most_active(groups, coordinator))
 
@@ -243,6 +263,7 @@ class OwnActivity:
 
         described.groups_left_out += len(groups) - len(most_active)
         described.running_groups_left_out += max(0, running - MAX_GROUPS)
+        described.group_shards = _covered(coordinator.shards, shards)
 
     def _count_uncommitted(self, group: GroupActivity) -> int:
         """Count the subscribed partitions without an offset. Their lag is worked out too, so they need room."""
@@ -278,8 +299,15 @@ class OwnActivity:
         return found
 
 
-def _add_partitions(columns: LedPartitions, partitions: Topic) -> None:
-    for partition in partitions.values():
+def _covered(shards: Shards[S], listed: list[S]) -> ListedShards:
+    """Those of the listed shards that have stayed here meanwhile."""
+    return ListedShards(
+        count=shards.log.count, indexes=[shard.index for shard in listed if shards.is_up_to_date(shard)]
+    )
+
+
+def _add_partitions(columns: LedPartitions, partitions: Iterable[Partition]) -> None:
+    for partition in partitions:
         columns.topic_ids.append(partition.topic_id)
         columns.indexes.append(partition.index)
         columns.segment_ids.append(partition.log.segment.id)

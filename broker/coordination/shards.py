@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
 )
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.move_waits import wait_while
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
@@ -177,6 +178,10 @@ class Shards(Generic[S]):
         """Whether a shard is still in use."""
         return self._ownership_of(shard) is not None
 
+    def is_up_to_date(self, shard: S) -> bool:
+        """Whether a shard is in use, and no other node can have taken it over."""
+        return self.is_current(shard) and not self.log.may_be_outdated(shard.index)
+
     def of(self, key: str) -> S:
         """The shard that stores a key. Raises CoordinatorLoadInProgress, NotCoordinator."""
         return self.at(self.log.index_of(key))
@@ -198,8 +203,27 @@ class Shards(Generic[S]):
 
     def is_loading_key(self, key: str) -> bool:
         """Whether the shard that stores a key is loading."""
-        ownership = self._ownerships.get(self.log.index_of(key))
+        return self.is_loading_at(self.log.index_of(key))
+
+    def is_loading_at(self, index: int) -> bool:
+        """Whether a partition's shard is loading."""
+        ownership = self._ownerships.get(index)
         return ownership is not None and ownership.shard is None
+
+    def is_unsettled(self, index: int) -> bool:
+        """Whether a partition's shard is loading, or may be about to arrive or to leave."""
+        return self.is_loading_at(index) or self.log.is_changing_leader(index)
+
+    async def wait_until_settled(self, indexes: Iterable[int]) -> None:
+        """Wait briefly for those of these shards that are unsettled."""
+        until_s = asyncio.get_running_loop().time() + LOAD_WAIT_S
+        for index in indexes:
+            await wait_while(partial(self.is_unsettled, index), until_s)
+
+    async def wait_until_writable(self, key: str) -> None:
+        """Wait briefly for the end of a rollover, before a change that is confirmed without waiting for its write."""
+        until_s = asyncio.get_running_loop().time() + LOAD_WAIT_S
+        await wait_while(partial(self.log.is_stopped, self.log.index_of(key)), until_s)
 
     async def wait_for_load(self, key: str) -> None:
         """Wait briefly if a key's shard is still loading, as it is right after it has moved here."""

@@ -106,6 +106,11 @@ class StateLog:
         return self._image.topics_by_name.get(self.name)
 
     @property
+    def count(self) -> int:
+        """How many partitions the topic has, or 0 if it doesn't exist."""
+        return 0 if self.topic is None else len(self.topic.partitions)
+
+    @property
     def led_segments(self) -> dict[int, OpenSegment]:
         """The open segment of each partition that this node leads, according to the image."""
         partitions = [] if self.topic is None else self.topic.partitions
@@ -122,10 +127,21 @@ class StateLog:
 
     def get_led_partition(self, index: int) -> Partition | None:
         """The partition if this node leads it."""
-        try:
-            return self._led.by_id[self._image.topics_by_name[self.name].id][index]
-        except KeyError:  # it may not be open yet
-            return self._led.get(self.name, index)
+        return self._led.get(self.name, index)
+
+    def is_changing_leader(self, index: int) -> bool:
+        """See `LedPartitions.is_changing_leader`."""
+        return self._led.is_changing_leader(self.name, index)
+
+    def may_be_outdated(self, index: int) -> bool:
+        """Whether another node may have written to a partition that the image gives to this one. It opens nothing."""
+        partition = self._led.by_name.get(self.name, {}).get(index)
+        return partition is not None and (partition.may_be_deposed or partition.may_have_moved)
+
+    def is_stopped(self, index: int) -> bool:
+        """Whether this node leads a partition, but queues its writes for a rollover. A move would drop them."""
+        partition = self.get_led_partition(index)
+        return partition is not None and not partition.is_open
 
     def open(self, index: int) -> Partition:
         """Like `get_led_partition`, but raises NotCoordinator."""

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable
+from dataclasses import replace
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.gateway.context import GatewayContext, replace_fields
+from walrusmq.broker.gateway.context import ForwardingContext, replace_fields
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.alter_replica_log_dirs import Outcomes, response_with
 from walrusmq.broker.handlers.offset_fetch import error_response, response_or_close
 from walrusmq.broker.metadata.commands import ResourceType
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.protocol.coverage import Coverage, ListedShards
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import API_BY_KEY, offset_commit, offset_fetch
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsResponse, DescribeLogDirsResult
-from walrusmq.protocol.messages.list_groups import ListGroupsResponse
 from walrusmq.protocol.schema import schema_of
 
 #: The error for a group whose coordinator is down. Every client then looks for the coordinator, and tries again.
@@ -26,9 +29,11 @@ FIRST_OFFSET_FETCH_WITH_GROUPS = 8
 MEMBERS_APIS = ("JoinGroup", "Heartbeat", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat")
 #: A dying process closes its connections one by one, so a link may fail before this node notices the crash.
 NOTICE_S = 0.02
+#: How often the nodes are asked for a listing, while a shard that has a leader is in nobody's answer.
+MAX_LISTING_ROUNDS = 3
 
 
-def coordinator_of(key: str, context: GatewayContext, topic: str = OFFSETS_TOPIC) -> int:
+def coordinator_of(key: str, context: ForwardingContext, topic: str = OFFSETS_TOPIC) -> int:
     """Return the coordinator of a group id or transactional id, whose state is stored in ``topic``.
 
     If the topic doesn't exist yet, this node is returned, since any node can report that.
@@ -38,7 +43,7 @@ def coordinator_of(key: str, context: GatewayContext, topic: str = OFFSETS_TOPIC
 
 
 async def ask_coordinator(
-    request: Any, context: GatewayContext, topic: str, key: str, *, needs_client: bool = False
+    request: Any, context: ForwardingContext, topic: str, key: str, *, needs_client: bool = False
 ) -> Any:
     """Send a request to the coordinator of ``key``. If that node dies, retry once at its successor.
 
@@ -71,7 +76,7 @@ def _response_class(request: Any) -> Any:
     return API_BY_KEY[request.SCHEMA.api_key].response
 
 
-async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
+async def forward_to_coordinator(request: Any, context: ForwardingContext) -> Any:
     """Forward a request about one group, whose response has one error code."""
     if API_BY_KEY[request.SCHEMA.api_key].name in MEMBERS_APIS:
         context.connection.activity.note_group(request.group_id)
@@ -80,7 +85,7 @@ async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
 
 
 async def forward_offset_commit(
-    request: offset_commit.OffsetCommitRequest, context: GatewayContext
+    request: offset_commit.OffsetCommitRequest, context: ForwardingContext
 ) -> offset_commit.OffsetCommitResponse:
     """Forward OffsetCommit, which has an error code for each partition."""
     topic = offset_commit.OffsetCommitResponseTopic
@@ -90,7 +95,7 @@ async def forward_offset_commit(
 
 
 async def forward_commit(
-    request: Any, context: GatewayContext, topic_class: Any, partition_class: Any, *, needs_client: bool = False
+    request: Any, context: ForwardingContext, topic_class: Any, partition_class: Any, *, needs_client: bool = False
 ) -> Any:
     """Forward offsets to their group's coordinator. If it doesn't respond, each partition gets an error."""
     response = await ask_coordinator(request, context, OFFSETS_TOPIC, request.group_id, needs_client=needs_client)
@@ -108,7 +113,7 @@ async def forward_commit(
     return _response_class(request)(topics=topics)
 
 
-async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context: GatewayContext) -> Any:
+async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context: ForwardingContext) -> Any:
     """Forward OffsetFetch. Later versions list several groups, which may have different coordinators."""
     if context.api_version >= FIRST_OFFSET_FETCH_WITH_GROUPS:
         image = context.node.image
@@ -127,13 +132,13 @@ class Subject(NamedTuple):
 
     key: Callable[[Any], Hashable]
     """Identifies an item of a request, and its result in a response."""
-    owner: Callable[[Any, GatewayContext], int]
+    owner: Callable[[Any, ForwardingContext], int]
     """The node that answers for a key."""
     failure: Callable[[Any, str], dict[str, Any]]
     """Builds the result fields for a key whose node is down, given the reason."""
 
 
-def _config_owner(key: tuple[int, str], context: GatewayContext) -> int:
+def _config_owner(key: tuple[int, str], context: ForwardingContext) -> int:
     """Return the node that a broker resource names. This node answers for unknown brokers and all other resources."""
     resource_type, name = key
     named = (node_id for node_id in context.node.image.nodes if str(node_id) == name)
@@ -164,7 +169,7 @@ class Split(NamedTuple):
     results: str
     subject: Subject
 
-    async def forward(self, request: Any, context: GatewayContext) -> Any:
+    async def forward(self, request: Any, context: ForwardingContext) -> Any:
         """Ask each node about its items. The results are in request order."""
         slicer = context.slicer
         key_of, owner, failure = self.subject
@@ -201,23 +206,59 @@ DESCRIBE_CONFIGS = Split("resources", "results", _RESOURCES)
 ALTER_CONFIGS = Split("resources", "responses", _RESOURCES)
 
 
-async def ask_all(request: Any, context: GatewayContext) -> dict[int, Any]:
+async def ask_all(request: Any, context: ForwardingContext) -> dict[int, Any]:
     """The responses of all live nodes."""
     return await context.ask_each({node.id: request for node in context.node.image.live_nodes})
 
 
-async def forward_list_groups(request: Any, context: GatewayContext) -> ListGroupsResponse:
-    """List the groups of all live nodes. Fails if any node does, because a partial list would look complete."""
-    merged = ListGroupsResponse()
-    for response in (await ask_all(request, context)).values():
-        code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoResponse) else response.error_code
-        if code:
-            return ListGroupsResponse(error_code=code)
-        merged.groups += response.groups
-    return merged
+class Listing(NamedTuple):
+    """An API that lists what ``topic`` stores. ``entries`` is the response's list, and ``key`` names an entry."""
+
+    topic: str
+    entries: str
+    key: str
+
+    async def forward(self, request: Any, context: ForwardingContext) -> Any:
+        """Merge the lists of all live nodes. Fails if any node does, because a partial list would look complete."""
+        image = context.node.image
+        asked = replace_fields(request, include_shards=image.supports(Feature.FORWARDED_ANSWERS))
+        if asked.include_shards:  # old versions have no tagged fields
+            context = replace(context, api_version=API_BY_KEY[request.SCHEMA.api_key].max_version)
+
+        response = _response_class(request)()
+        coverage = Coverage()
+        found = {}
+        for _ in range(MAX_LISTING_ROUNDS):
+            for response in (await ask_all(asked, context)).values():
+                code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoResponse) else response.error_code
+                if code:
+                    return _response_class(request)(error_code=code)
+
+                coverage.add(response.shards)
+                async for entry in context.slicer.each(getattr(response, self.entries)):
+                    found[getattr(entry, self.key)] = entry
+
+            if not self._lacks_led_shard(coverage, image):
+                shards = coverage.total if request.include_shards else ListedShards()
+                return replace_fields(response, shards=shards, **{self.entries: list(found.values())})
+            await context.node.proposer.others_have_applied()
+
+        return _response_class(request)(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def _lacks_led_shard(self, coverage: Coverage, image: ClusterImage) -> bool:
+        """Shards without a leader are left out of the list, as in Kafka."""
+        topic = image.topics_by_name.get(self.topic)
+        if topic is None or not coverage.is_stated:
+            return False
+
+        missing = set(coverage.missing)
+        return any(image.has_leader(partition) for index, partition in enumerate(topic.partitions) if index in missing)
 
 
-async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> DescribeLogDirsResponse:
+LIST_GROUPS = Listing(OFFSETS_TOPIC, "groups", "group_id")
+
+
+async def forward_describe_log_dirs(request: Any, context: ForwardingContext) -> DescribeLogDirsResponse:
     """Show each live node as one directory of the only broker. The node's id distinguishes identical paths."""
     merged = DescribeLogDirsResponse()
     for node_id, response in (await ask_all(request, context)).items():
@@ -229,7 +270,7 @@ async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> De
     return merged
 
 
-async def forward_alter_replica_log_dirs(request: Any, context: GatewayContext) -> Any:
+async def forward_alter_replica_log_dirs(request: Any, context: ForwardingContext) -> Any:
     """Send each directory to the node that its prefix names. This node refuses directories without such a prefix."""
     node = context.node
     slicer = context.slicer

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext, replace_fields
+from walrusmq.broker.gateway.context import ForwardingContext, replace_fields
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_EPOCH
 from walrusmq.broker.handlers.records.stale_clients import Entry
@@ -120,7 +120,7 @@ def by_topic(entries: Iterable[Entry], new_topic: Callable[[Any, list[Any]], Any
 
 
 async def _ask_leaders(
-    request: Any, entries: Iterable[Entry], shape: Shape, topic: Callable[..., Any], context: GatewayContext
+    request: Any, entries: Iterable[Entry], shape: Shape, topic: Callable[..., Any], context: ForwardingContext
 ) -> list[Any]:
     """Ask the leaders, and return the response's topic list. ``topic`` builds each of its elements."""
     scatter = Scatter(shape, context)
@@ -161,7 +161,7 @@ OFFSET_FOR_LEADER_EPOCH = Shape(
 
 
 async def forward_list_offsets(
-    request: list_offsets.ListOffsetsRequest, context: GatewayContext
+    request: list_offsets.ListOffsetsRequest, context: ForwardingContext
 ) -> list_offsets.ListOffsetsResponse:
     """Forward ListOffsets."""
     topic = _make_topic_builder(list_offsets.ListOffsetsTopicResponse)
@@ -170,7 +170,7 @@ async def forward_list_offsets(
 
 
 async def forward_delete_records(
-    request: delete_records.DeleteRecordsRequest, context: GatewayContext
+    request: delete_records.DeleteRecordsRequest, context: ForwardingContext
 ) -> delete_records.DeleteRecordsResponse:
     """Forward DeleteRecords."""
     shape = Shape(
@@ -186,7 +186,7 @@ async def forward_delete_records(
 
 
 async def forward_describe_producers(
-    request: describe_producers.DescribeProducersRequest, context: GatewayContext
+    request: describe_producers.DescribeProducersRequest, context: ForwardingContext
 ) -> describe_producers.DescribeProducersResponse:
     """Forward DescribeProducers."""
     shape = Shape(
@@ -200,7 +200,7 @@ async def forward_describe_producers(
 
 
 async def forward_offset_for_leader_epoch(
-    request: offset_for_leader_epoch.OffsetForLeaderEpochRequest, context: GatewayContext
+    request: offset_for_leader_epoch.OffsetForLeaderEpochRequest, context: ForwardingContext
 ) -> offset_for_leader_epoch.OffsetForLeaderEpochResponse:
     """Forward OffsetForLeaderEpoch. Epoch -1 means the current epoch, because the gateway's Metadata reports -1."""
 

@@ -32,8 +32,11 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.work.tasks import SharedWork
 
-Forward = Callable[[Any, GatewayContext], Awaitable[Outcome]]
-"""Answers a request by asking other nodes, in place of the request's usual handler."""
+Forward = Callable[[Any, Any], Awaitable[Outcome]]
+"""Answers a request by asking other nodes, in place of the request's usual handler.
+
+It gets a `GatewayContext`, or only a `ForwardingContext` if a former leader or coordinator calls it.
+"""
 
 #: The APIs that only certain nodes can answer. The usual handlers serve all other APIs. That includes Produce, whose
 #: handler forwards batches itself.
@@ -61,7 +64,7 @@ FORWARDED: dict[str, Forward] = {
     "OffsetFetch": by_name.forward_offset_fetch,
     "DescribeGroups": by_name.DESCRIBE_GROUPS.forward,
     "DeleteGroups": by_name.DELETE_GROUPS.forward,
-    "ListGroups": by_name.forward_list_groups,
+    "ListGroups": by_name.LIST_GROUPS.forward,
     "InitProducerId": transactions.forward_init_producer_id,
     "AddPartitionsToTxn": transactions.forward_add_partitions,
     "AddOffsetsToTxn": transactions.forward_add_offsets,
@@ -69,7 +72,7 @@ FORWARDED: dict[str, Forward] = {
     "EndTxn": transactions.forward_end_txn,
     "WriteTxnMarkers": transactions.forward_write_txn_markers,
     "DescribeTransactions": transactions.DESCRIBE_TRANSACTIONS.forward,
-    "ListTransactions": transactions.forward_list_transactions,
+    "ListTransactions": transactions.LIST_TRANSACTIONS.forward,
     "DescribeConfigs": by_name.DESCRIBE_CONFIGS.forward,
     "AlterConfigs": by_name.ALTER_CONFIGS.forward,
     "IncrementalAlterConfigs": by_name.ALTER_CONFIGS.forward,

@@ -1,8 +1,9 @@
-"""Forwards reads to the current leader, for clients that still ask a former leader. It reuses the gateway's code."""
+"""Forwards reads and admin requests for clients of a former leader or coordinator. It reuses the gateway's code."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 from walrusmq.broker.gateway.by_partition import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Scatter, drop_leader_epochs
@@ -14,8 +15,10 @@ from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan
 from walrusmq.broker.handlers.records.stale_clients import Entry, count_forwarded, epoch_to_check, read_refusal_here
 from walrusmq.broker.handlers.records.subscription import PartitionKey
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
 from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest
+from walrusmq.runtime.work.background import import_missing
 
 
 class StaleReads(Forwarder):
@@ -61,6 +64,13 @@ class StaleReads(Forwarder):
 
         results: dict[PartitionKey, Any] = await self._run(ask, context)
         return results
+
+    async def forward(self, request: Any, context: Context) -> Any:
+        """See `Reads.forward`."""
+        await import_missing(["walrusmq.broker.gateway.listener"])
+        from walrusmq.broker.gateway.listener import FORWARDED
+
+        return await self._run(partial(FORWARDED[API_BY_KEY[request.SCHEMA.api_key].name], request), context)
 
     async def _run(self, forward: Callable[[ForwardingContext], Awaitable[Any]], context: Context) -> Any:
         """Run ``forward`` with the client's *links*, its connections to the leaders.

@@ -6,31 +6,30 @@ from typing import Any
 
 from walrusmq.broker.gateway.by_name import (
     NO_COORDINATOR,
+    Listing,
     Split,
     Subject,
-    ask_all,
     ask_coordinator,
     coordinator_of,
     forward_commit,
 )
 from walrusmq.broker.gateway.by_partition import Scatter, Shape, by_topic
-from walrusmq.broker.gateway.context import GatewayContext
+from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.end_txn import FIRST_VERSION_WITH_NEW_EPOCH
 from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.broker.handlers.txn_offset_commit import FIRST_VERSION_THAT_ADDS
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered
-from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import add_partitions_to_txn as adding
 from walrusmq.protocol.messages import txn_offset_commit
 from walrusmq.protocol.messages import write_txn_markers as markers
 from walrusmq.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 from walrusmq.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from walrusmq.runtime.timing.time_slicer import Steps
 
+LIST_TRANSACTIONS = Listing(TRANSACTIONS_TOPIC, "transaction_states", "transactional_id")
 DESCRIBE_TRANSACTIONS = Split(
     "transactional_ids",
     "transaction_states",
@@ -123,20 +122,6 @@ async def forward_txn_offset_commit(
     return response
 
 
-async def forward_list_transactions(
-    request: ListTransactionsRequest, context: GatewayContext
-) -> ListTransactionsResponse:
-    """List the transactions of all live nodes. Fails if any node does, because a partial list would look complete."""
-    merged = ListTransactionsResponse()
-    for response in (await ask_all(request, context)).values():
-        code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoResponse) else response.error_code
-        if code:
-            return ListTransactionsResponse(error_code=code)
-        merged.unknown_state_filters = response.unknown_state_filters
-        merged.transaction_states += response.transaction_states
-    return merged
-
-
 class _MarkerScatter(Scatter):
     """One marker of a WriteTxnMarkers request, which has its topics one level deeper than other requests."""
 
@@ -157,7 +142,7 @@ _MARKER = Shape(
 
 
 async def forward_write_txn_markers(
-    request: markers.WriteTxnMarkersRequest, context: GatewayContext
+    request: markers.WriteTxnMarkersRequest, context: ForwardingContext
 ) -> markers.WriteTxnMarkersResponse:
     """Forward each marker to the leaders of its partitions."""
     response = markers.WriteTxnMarkersResponse()

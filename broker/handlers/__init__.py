@@ -2,7 +2,7 @@
 
 ``context`` holds the services that a handler may use. The subpackages support the handlers:
 
-- ``guards``: ACLs, quotas and the size of responses.
+- ``guards``: ACLs, quotas, moved leaders and coordinators, and the size of responses.
 - ``cluster_view``: what clients are told about nodes and leaders.
 - ``records``: the parts of Produce and Fetch.
 - ``steps``: code that a few related request types have in common.

@@ -95,6 +95,12 @@ class Reads(Protocol):
     async def fetch(self, request: FetchRequest, plan: FetchPlan, context: Context) -> FetchResponse:
         """Read each partition of the plan from its leader, which may be this node."""
 
+    async def forward(self, request: Any, context: Context) -> Any:
+        """Answer an admin request or a commit as the gateway would."""
+
+    def forget(self, connection: Connection) -> None:
+        """Close a client's connections to the leaders."""
+
     async def ask_leaders(
         self, request: Any, entries: list[tuple[PartitionKey, Any]], context: Context
     ) -> dict[PartitionKey, Any]:

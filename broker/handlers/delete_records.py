@@ -115,7 +115,7 @@ async def _move(node: Services, until_s: float, move: _Move) -> int:
             pause_s=RESERVE_RETRY_S,
             until_s=until_s - RESERVE_RETRY_S,
         )
-    return partition.log_start_offset
+    return max(offset, partition.log_start_offset)  # a partition that has moved meanwhile isn't updated
 
 
 async def _make_durable(partition: Partition, offset: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, DESCRIBE, GROUP, in_handler
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -16,23 +17,26 @@ async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroup
     states = {state.lower() async for state in context.slicer.each(request.states_filter)}
     types = {group_type.lower() async for group_type in context.slicer.each(request.types_filter)}
 
+    allows = context.access.allows
+    listing = ShardListing(context.node.groups().shards)
+    response = ListGroupsResponse()
     try:
         context.node.failovers.check_listable(OFFSETS_TOPIC)
-        groups = list(context.node.groups().groups())
+        async for shard in listing:
+            response.groups += [
+                ListedGroup(
+                    group_id=group.group_id,
+                    protocol_type=group.protocol_type or "",
+                    group_state=group.state.value,
+                    group_type=group.group_type,
+                )
+                async for group in context.slicer.each(list(shard.groups.values()))
+                if allows(DESCRIBE, CLUSTER) or allows(DESCRIBE, GROUP, group.group_id)
+                if (not states or group.state.value.lower() in states) and (not types or group.group_type in types)
+            ]
     except KafkaError as error:
         return ListGroupsResponse(error_code=error.code)
 
-    allows = context.access.allows
-    return ListGroupsResponse(
-        groups=[
-            ListedGroup(
-                group_id=group.group_id,
-                protocol_type=group.protocol_type or "",
-                group_state=group.state.value,
-                group_type=group.group_type,
-            )
-            async for group in context.slicer.each(groups)
-            if allows(DESCRIBE, CLUSTER) or allows(DESCRIBE, GROUP, group.group_id)
-            if (not states or group.state.value.lower() in states) and (not types or group.group_type in types)
-        ]
-    )
+    if request.include_shards:
+        response.shards = listing.covered
+    return response

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TRANSACTIONAL_ID, in_handler
 from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
@@ -45,10 +46,16 @@ async def _list(request: ListTransactionsRequest, context: Context) -> ListTrans
     response = ListTransactionsResponse(unknown_state_filters=unknown)
 
     context.node.failovers.check_listable(TRANSACTIONS_TOPIC)
+    listing = ShardListing(coordinator.shards)
+    stored = [(key, shard.get(key)) async for shard in listing async for key in slicer.each(shard.ids)]
+    if request.include_shards:
+        response.shards = listing.covered
+
     now_ms = coordinator.shards.now_ms()
-    async for key, found in size.each(await slicer.run(coordinator.transactions()), slicer):
+    async for key, found in size.each(stored, slicer):
         if (
-            context.access.allows(DESCRIBE, TRANSACTIONAL_ID, key)
+            found is not None
+            and context.access.allows(DESCRIBE, TRANSACTIONAL_ID, key)
             and (not states or found.state.value in states)
             and (not producer_ids or found.producer_id in producer_ids)
             and (request.duration_filter < 0 or now_ms - found.started_ms > request.duration_filter)

@@ -316,6 +316,7 @@ class LivePicture:
                 if node_id not in activity.silent and (topic := self._topic_shown(repair.topic_id)) is not None
             ],
             "transactions": [self._transaction(transaction) for transaction in transactions[:MAX_TRANSACTIONS]],
+            "mayLackGroups": bool(activity.unreported.group_shards or activity.unreported.transaction_shards),
             "groupsLeftOut": self._groups_left_out,
             "nodes": [self._node(node_id, controller) for node_id in sorted(image.nodes)],
         }

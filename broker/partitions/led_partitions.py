@@ -36,6 +36,7 @@ from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
 from walrusmq.broker.partitions.batch_forwarder import BatchForwarder
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
+from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S
 from walrusmq.broker.partitions.moves import Moves
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
@@ -172,13 +173,27 @@ class LedPartitions:
         Never raises: a partition without files is opened without creating any.
         """
         known = self._image.topic(topic)
-        if known is None or not 0 <= index < len(known.partitions):
+        if known is None:
             return None
 
+        opened = self.by_id.get(known.id)
+        if opened is not None and index in opened:
+            return opened[index]
+
+        if not 0 <= index < len(known.partitions) or not self.leads(known.partitions[index]):
+            return None
+        return None if self.is_starting or (known.id, index) in self.unopened else self._open(known, index)
+
+    def is_changing_leader(self, topic: TopicKey, index: int) -> bool:
+        """Whether a rollover may be about to take a partition from this node, or to bring it here."""
+        known = self._image.topic(topic)
+        if known is None or not 0 <= index < len(known.partitions) or len(self._image.nodes) == 1:
+            return False
+
         partition = self.by_id.get(known.id, {}).get(index)
-        if partition is None and self.leads(known.partitions[index]) and not self.is_starting:
-            return None if (known.id, index) in self.unopened else self._open(known, index)
-        return partition
+        if partition is not None:
+            return partition.sealed is not None
+        return self._store.offers.has_recent((known.id, index), known.partitions[index].open.id + 1, MOVE_WAIT_S)
 
     def leads(self, partition: PartitionImage) -> bool:
         """Whether this node leads the open segment, and the segment isn't fenced."""

@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.data_folder import IDENTITY_NAME
 from walrusmq.broker.metadata.commands import MarkBalanced
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.node_parts import BalanceProgress
 from walrusmq.broker.placement.disks import Disks
+from walrusmq.broker.placement.newcomers import Newcomers
 from walrusmq.protocol.errors import (
     KafkaError,
     NotLeaderOrFollower,
@@ -32,6 +36,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
     from walrusmq.broker.placement.balance import Balance, Move, Plan
     from walrusmq.broker.placement.relief import ReplicaMove
+    from walrusmq.runtime.disk.files import Files
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -50,7 +55,9 @@ class Rebalancing:
         requested: RequestedRollovers,
         call_peer: CallPeer,
         move_replica: Callable[[ReplicaMove], Awaitable[None]],
+        files: Files,
     ) -> None:
+        self._files = files
         self._parts = parts
         self._me = parts.me
         self._settings = parts.settings
@@ -64,6 +71,9 @@ class Rebalancing:
         self._balance: Balance | None = None
         self._reports: DiskReports | None = None
         self._tasks = Tasks(logger)
+
+        self._waiting_nodes: frozenset[int] = frozenset()
+        """The new nodes that get no coordinators yet."""
 
         self._progress = BalanceProgress()
         self._nodes: object = None
@@ -85,9 +95,29 @@ class Rebalancing:
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._rebalance_if_on, "the balance check")
+        now_s = asyncio.get_running_loop().time()
+        newcomers = Newcomers(founded_s=now_s - self._find_own_age_s())
+        newcomers.update(self._image, now_s)
 
-    async def _rebalance_if_on(self) -> None:
+        check = partial(self._check, newcomers)
+        self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, check, "the balance check")
+
+    def _find_own_age_s(self) -> float:
+        """How long ago this node has founded or joined the cluster, even if it has restarted since."""
+        try:
+            written_ms = self._files.modified_ms(str(Path(self._settings.data_dir) / IDENTITY_NAME))
+        except OSError as error:
+            logger.debug("the cluster's age counts from this start: %s", error)
+            return 0.0
+        return max(0.0, (self._parts.clock.now_ms() - written_ms) / 1000)
+
+    async def _check(self, newcomers: Newcomers) -> None:
+        waiting = newcomers.update(self._image, asyncio.get_running_loop().time())
+        if self._is_in_charge and self._settings.auto_leader_rebalance_enable:
+            for node_id in sorted(waiting - self._waiting_nodes):
+                logger.info("node %d gets coordinators in a few minutes, when running clients know it", node_id)
+        self._waiting_nodes = waiting
+
         if self._settings.auto_leader_rebalance_enable:
             await self._rebalance()
 
@@ -124,6 +154,7 @@ class Rebalancing:
 
             self._balance = Balance()
 
+        self._balance.hold_back(self._waiting_nodes)
         plan = await self._plan(self._balance)
         self._metrics.partitions_to_move = len(plan.moves) + plan.later_moves
         self._note_progress(plan)
@@ -152,6 +183,7 @@ class Rebalancing:
 
         nodes = self._list_node_states()
         is_calm = nodes == self._nodes and not (plan.has_data_moved or plan.replica_moves or self._replica_moves)
+        is_calm &= not self._waiting_nodes
         is_idle = is_calm and self._image.led_counts == self._led_counts
         self._nodes = nodes
         self._led_counts = self._image.led_counts.copy()

@@ -10,6 +10,7 @@ for assigned nodes that are down. The *holders* of a sealed segment keep its rep
 - ``safety`` has the rule that no move of a sealed segment may break.
 - ``balance`` plans the controller's moves, for the ``pools`` of partitions that may move. ``replica_loads`` and
   ``leader_counts`` even them out, and ``relief`` moves data off filling ``disks``.
+  The ``newcomers`` among the nodes get no coordinators yet.
 - ``survey`` says what is still to move, and what the loss of a rack would cost.
 
 Whoever proposes a metadata command asks here, and puts the answer into the command. Applying a command never asks,

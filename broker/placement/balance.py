@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.placement.disks import Disks
 from walrusmq.broker.placement.layout import layout_of
 from walrusmq.broker.placement.leaders import can_lead_again, willing_nodes
+from walrusmq.broker.placement.newcomers import LISTED_TOPICS
 from walrusmq.broker.placement.pools import ROTATING, Pools, collect_pools, pool_of
 from walrusmq.broker.placement.relief import ReplicaMove, plan_inheritance, plan_relief
 from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, ReplicaLoads, size_classes
@@ -95,6 +96,7 @@ class Balance:
 
         self._refused: set[int] = set()
         """The nodes that have refused a segment."""
+        self._newcomers: frozenset[int] = frozenset()
         self._kept_leaders: set[PartitionKey] = set()
         """The partitions that won't change their leader for now."""
 
@@ -129,8 +131,9 @@ class Balance:
         if may_relieve:
             yield from self._relieve(plan, image, pools, disks, takers)
 
-        new_loads = partial(ReplicaLoads, pools.layout, takers, disks, self._shedding)
         for name, partitions in pools.by_name.items():
+            pool_takers = takers - self._newcomers if name in LISTED_TOPICS else takers
+            new_loads = partial(ReplicaLoads, pools.layout, pool_takers, disks, self._shedding)
             yield from self._balance_pool(image, name, partitions, new_loads)
             self._note_progress(name, partitions)
         self._uneven_pools.intersection_update(pools.by_name)
@@ -151,6 +154,13 @@ class Balance:
     def has_kept_leaders(self) -> bool:
         """Whether some leaders wait for share groups to leave."""
         return bool(self._kept_leaders)
+
+    def hold_back(self, newcomers: frozenset[int]) -> None:
+        """Give these nodes no coordinators. The nodes that are no longer among them get their shares now."""
+        if self._newcomers - newcomers:
+            self._has_new_layout = True
+            self.start_over()
+        self._newcomers = newcomers
 
     def record_refusal(self, node_id: int) -> None:
         """Record that a node refused a segment. It gets no more until `start_over`, or until the nodes change."""
@@ -186,7 +196,7 @@ class Balance:
 
         The rotating pool needs no reminder: each controller begins with it.
         """
-        if self._refused or willing_nodes(image) != pools.layout.nodes:
+        if self._refused or self._newcomers or willing_nodes(image) != pools.layout.nodes:
             return True
         kept_topics = {topic_id for topic_id, _ in self._kept_leaders} & image.topics.keys()
         return any(pool_of(image.topics[topic_id], settings) != ROTATING for topic_id in kept_topics)

@@ -22,6 +22,7 @@ LINGER_S = 0.5
 """kafka-python drops the bytes that it reads together with the end of the stream, such as why its login has failed."""
 
 logger = logging.getLogger("walrusmq.connection")
+_NO_SHARDS: frozenset[int] = frozenset()
 
 
 class ClientSocket(asyncio.BufferedProtocol):
@@ -49,6 +50,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "peer_port",
         "port",
         "principal",
+        "refused_shards",
         "sender",
         "software",
         "software_version",
@@ -67,6 +69,8 @@ class ClientSocket(asyncio.BufferedProtocol):
         #: client behind the gateway.
         self.client_host = ""
         self.is_from_gateway = False
+        #: The partitions of ``__consumer_offsets`` for which a group member has last got NOT_COORDINATOR here.
+        self.refused_shards = _NO_SHARDS
 
         self.is_librdkafka = False
         #: Whether the client is a librdkafka release whose consumer pauses for up to a second after a leader change.

@@ -226,7 +226,7 @@ def count_errors(response: Any, api_key: int, metrics: Metrics) -> None:
 
 def errors_counted(response: Any, api_key: int, metrics: Metrics) -> Steps[None]:
     """Like `count_errors`, in steps, one struct at a time."""
-    return _count(response, _error_fields(schema_of(type(response))), api_key, metrics)
+    return _count(response, error_fields_of(schema_of(type(response))), api_key, metrics)
 
 
 def _count(structure: Any, error_fields: ErrorFields, api_key: int, metrics: Metrics) -> Steps[None]:
@@ -242,10 +242,10 @@ def _count(structure: Any, error_fields: ErrorFields, api_key: int, metrics: Met
 
 
 @cache
-def _error_fields(schema: Schema) -> ErrorFields:
+def error_fields_of(schema: Schema) -> ErrorFields:
     """Find a schema's error codes. The result is cached, since a response may have a struct for each partition."""
     lists = [
-        (field.name, _error_fields(schema_of(field.type.element)))
+        (field.name, error_fields_of(schema_of(field.type.element)))
         for field in schema.fields
         if isinstance(field.type, Array) and is_declared(field.type.element)
     ]

@@ -15,6 +15,8 @@ class DescribeGroupsRequest:
     include_authorized_operations: bool = field(Bool, "3+")
     only_rebalances: bool = field(Bool, "5+", tag=FIRST_OWN_TAG, ignorable=True)
     """WalrusMQ only: list the last rebalances of groups of any type, in place of their members."""
+    is_direct: bool = field(Bool, "5+", tag=FIRST_OWN_TAG + 1, ignorable=True)
+    """WalrusMQ only: don't forward this, because the client wants to know the coordinator."""
 
 
 @struct

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -11,6 +12,8 @@ class DescribeTransactionsRequest:
     """Sent to the coordinator of these ids."""
 
     transactional_ids: list[str] = field(Array(String), "0+")
+    is_direct: bool = field(Bool, "0+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: don't forward this, because the client wants to know the coordinator."""
 
 
 @struct

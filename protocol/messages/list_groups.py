@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Int16, Int32, String
+from walrusmq.protocol.coverage import ListedShards
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, String
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -12,6 +14,8 @@ class ListGroupsRequest:
 
     states_filter: list[str] = field(Array(String), "4+")
     types_filter: list[str] = field(Array(String), "5+")
+    include_shards: bool = field(Bool, "3+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: say which shards the answer covers."""
 
 
 @struct
@@ -31,3 +35,4 @@ class ListGroupsResponse:
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "0+")
     groups: list[ListedGroup] = field(Array(ListedGroup), "0+")
+    shards: ListedShards = field(ListedShards, "3+", tag=FIRST_OWN_TAG, ignorable=True)

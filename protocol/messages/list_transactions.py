@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String
+from walrusmq.protocol.coverage import ListedShards
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -14,6 +16,8 @@ class ListTransactionsRequest:
     producer_id_filters: list[int] = field(Array(Int64), "0+")
     duration_filter: int = field(Int64, "1+", default=-1)
     transactional_id_pattern: str | None = field(String, "2+", default=None, nullable="2+")
+    include_shards: bool = field(Bool, "0+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: say which shards the answer covers."""
 
 
 @struct
@@ -33,3 +37,4 @@ class ListTransactionsResponse:
     error_code: int = field(Int16, "0+")
     unknown_state_filters: list[str] = field(Array(String), "0+")
     transaction_states: list[TransactionState] = field(Array(TransactionState), "0+")
+    shards: ListedShards = field(ListedShards, "0+", tag=FIRST_OWN_TAG, ignorable=True)

@@ -34,6 +34,7 @@ class Offers:
         """By partition: the offers for its next segment."""
         self._latest: dict[PartitionKey, RecoveryPoint] = {}
         """The offer that came last. Only its producer state stays on the disk, though others may be accepted later."""
+        self._latest_at_s: dict[PartitionKey, float] = {}
 
     async def accept(
         self,
@@ -60,6 +61,7 @@ class Offers:
             return  # a repeat of the last offer, whose sender timed out
 
         self._latest[key] = offer
+        self._latest_at_s[key] = self._resources.clock.monotonic()
         if snapshot or folder.is_made:
             start = SegmentStart(files or self._resources.files, folder, segment_id, first_offset, producers)
             await store_start(self._resources, start, partial(self._prepare, start))
@@ -75,6 +77,13 @@ class Offers:
     def has(self, key: PartitionKey, segment_id: int) -> bool:
         """Whether this segment was offered, and hasn't been opened here."""
         return any(offer.segment_id == segment_id for offer in self._offers.get(key, ()))
+
+    def has_recent(self, key: PartitionKey, segment_id: int, within_s: float) -> bool:
+        """Whether an offer of this segment has just arrived. An older one has probably been abandoned."""
+        latest = self._latest.get(key)
+        if latest is None or latest.segment_id != segment_id:
+            return False
+        return self._resources.clock.monotonic() - self._latest_at_s[key] < within_s
 
     def open(self, key: PartitionKey, folder: PartitionFolder, segment: OpenSegment) -> RecoveryPoint | None:
         """Remove and return the offer that matches a newly opened segment, if there is one."""
@@ -94,6 +103,7 @@ class Offers:
         """Drop a partition's offers."""
         self._offers.pop(key, None)
         self._latest.pop(key, None)
+        self._latest_at_s.pop(key, None)
 
     def _prepare(self, start: SegmentStart) -> bool:
         folder = start.folder

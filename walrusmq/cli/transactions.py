@@ -39,10 +39,13 @@ def transactions() -> None:
 @bootstrap_option
 async def list_transactions(shows_all: bool, as_json: bool, bootstrap: Servers) -> None:
     """List the open transactions, oldest first."""
+    from walrusmq.cli.shown_listings import list_to_show
+    from walrusmq.client.admin import listings
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        states = await admin.list_transactions()
+        listing = await list_to_show(admin, listings.TRANSACTIONS)
+        states = listings.transaction_states(listing.entries)
         found = await oldest_first(admin, states, shows_all=shows_all)
     if as_json:
         click.echo(
@@ -62,6 +65,8 @@ async def list_transactions(shows_all: bool, as_json: bool, bootstrap: Servers) 
             for transaction in found
         ]
         show_table(("TRANSACTIONAL ID", "STATE", "OPEN FOR", "TIMEOUT", "TOPICS"), rows)
+    elif listing.gap:
+        return
     elif states and not shows_all:
         click.echo(f"No transaction is open. --all shows {counted(len(states), 'transactional id')}.", err=True)
     else:

@@ -1,4 +1,4 @@
-"""Wraps handlers in the checks of ACLs, session expiry and quotas. Checks that aren't configured are left out."""
+"""Wraps handlers in the checks of moves, ACLs, session expiry and quotas, as far as these are needed."""
 
 from __future__ import annotations
 
@@ -6,14 +6,22 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.handlers.guards.after_moves import AFTER_MOVE, AsIs
 from walrusmq.broker.handlers.guards.needs import guard
 from walrusmq.broker.server.dispatcher import NewRoute
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Outcome, Route
+from walrusmq.protocol.messages import API_BY_KEY
 
 
 def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int, version: int) -> Route:
     """Build a route with the checks that apply now. It must be rebuilt when the ACLs or quotas change."""
     route = new_route(module, api_key, version)
+    rule = AFTER_MOVE[API_BY_KEY[api_key].name]
+    if not isinstance(rule, AsIs):
+        from walrusmq.broker.handlers.guards.moved import follow_moves
+
+        follow_moves(route, rule)
+
     if node.authorizer is not None:
         guard(route)
     if node.logins is not None and api_key in (FETCH_KEY, SHARE_FETCH_KEY):

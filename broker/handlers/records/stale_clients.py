@@ -14,9 +14,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
 from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey, WantedPartition
+from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 
@@ -63,11 +64,16 @@ def may_forward(context: Context, topic: TopicKey, index: int) -> bool:
     if node.led.moves.is_redirecting or not node.store.resources.lease.is_valid:
         return False
 
-    partition = known.partitions[index]
+    return is_past_or_next_leader(node, known, index)
+
+
+def is_past_or_next_leader(node: Services, topic: TopicImage, index: int) -> bool:
+    """Whether a client may have been told that this node leads a partition."""
+    partition = topic.partitions[index]
     return (
-        node.led.moves.has_led(known.id, index)
+        node.led.moves.has_led(topic.id, index)
         or node.led.leads(partition)
-        or node.store.offers.has((known.id, index), partition.open.id + 1)
+        or node.store.offers.has((topic.id, index), partition.open.id + 1)
     )
 
 

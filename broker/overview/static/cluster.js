@@ -171,7 +171,7 @@ let groupsSeen = 0
 function takeFacts(facts) {
   const { time, findings, isFailingOver, nodes, groupsLeftOut, transactions } = facts
   Object.assign(cluster, { time, findings, isFailingOver, nodes, groupsLeftOut, transactions,
-    unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
+    mayLackGroups: facts.mayLackGroups, unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
   for (const [topic, index, segment, node, source, done, bytes] of facts.repairs) {
     cluster.repairs.set(`${index}/${topic}`, [...repairsOf(topic, index), { segment, node, source, share: done / Math.max(bytes, 1) }])
   }

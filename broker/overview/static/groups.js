@@ -82,7 +82,8 @@ export class GroupsInBrief {
   draw() {
     const groups = allGroups()
     fill(this.all, groups.length > GROUPS_IN_BRIEF ? `All ${exact(groups.length + cluster.groupsLeftOut)} groups` : "Lag over time")
-    this.all.hidden = !groups.length
+    if (cluster.mayLackGroups) fill(this.all, "Some may be missing")
+    this.all.hidden = !groups.length && !cluster.mayLackGroups
     this.table.draw(furthestBehind(groups, GROUPS_IN_BRIEF))
     this.transactions.draw()
   }
@@ -107,7 +108,8 @@ export class Groups {
     const groups = allGroups().filter(({ name }) => this.isWanted(name))
     fill(this.count, exact(groups.length))
     fill(this.table.empty, cluster.groups.size ? "No group has that in its name." : "No consumer group has committed anything yet.")
-    fill(this.more, cluster.groupsLeftOut ? `The page has no room for ${plural(cluster.groupsLeftOut, "more group")}. "${cluster.commands.groups}" shows them all.` : "")
+    const gap = cluster.mayLackGroups ? "Some groups or transactions may be missing, because their coordinator doesn't answer. " : ""
+    fill(this.more, gap + (cluster.groupsLeftOut ? `The page has no room for ${plural(cluster.groupsLeftOut, "more group")}. "${cluster.commands.groups}" shows them all.` : ""))
     this.chart.draw(furthestBehind(groups, TINTS).map(({ name }) => name).sort())
     this.table.draw(groups)
     this.transactions.draw()

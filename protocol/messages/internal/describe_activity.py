@@ -6,6 +6,7 @@ of the same length, which are decoded at once.
 
 from __future__ import annotations
 
+from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
@@ -191,3 +192,5 @@ class DescribeActivityResponse:
     running_groups_left_out: int = field(Int32, "0+", tag=20)
     """How many of `groups_left_out` have members."""
     health: NodeHealth = field(NodeHealth, "0+", tag=21)
+    group_shards: ListedShards = field(ListedShards, "0+", tag=40)
+    transaction_shards: ListedShards = field(ListedShards, "0+", tag=41)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Any
 
 from walrusmq.cli.copy.journal import Journal
 from walrusmq.cli.copy.partitions import PartitionCopy
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed, for_each
+from walrusmq.client.admin import listings
 from walrusmq.client.admin.admin import HAS_MEMBERS
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
@@ -35,6 +37,19 @@ class Groups:
         self._progress = progress
         self._settled: dict[str, Offsets] = {}
         """For each group, the source offsets that have already been handled."""
+        self._gap = ""
+        """What the listings have lacked since the last check began."""
+
+    async def _list(self) -> dict[str, Any]:
+        """The source's groups. If some are missing, the others and the records are still copied."""
+        listing = await self._source.call(listings.list_available(self._source, listings.GROUPS))
+        self._gap = listing.gap or self._gap
+        if not listing.is_checked:
+            self._progress.notify(
+                "groups without a coordinator on the source would go unnoticed: that check needs the right to describe "
+                f"{listings.GROUPS.topic}"
+            )
+        return listing.entries
 
     async def read(self, partitions: Collection[TopicPartition]) -> dict[str, Offsets]:
         """The groups' offsets in these partitions of the source."""
@@ -53,7 +68,7 @@ class Groups:
                     self._progress.notify(f"share group {name} isn't copied, and can't be read: {failure.message}")
 
         if names is None:
-            protocols = await self._source.call(self._source.list_group_protocols())
+            protocols = listings.group_protocols(await self._list())
             names = [name for name, protocol in protocols.items() if protocol != "share"]
             await for_each(protocols.keys() - names, read_share_group)
 
@@ -92,15 +107,21 @@ class Groups:
             if any(where in partitions for where in assigned) or (members and not assigned and name in self.copied):
                 self._leave_out(name, "it still has members on the source. Stop them, and run this again")
 
-        if self._names is None or self._names:
-            states = await self._source.call(self._source.list_groups())
-            active = {name for name, state in states.items() if state not in ("Empty", "Dead")} - self.left_out.keys()
-            await for_each(active if self._names is None else active.intersection(self._names), check_group)
+        self._gap = ""
+        active = self._names
+        if active is None:
+            states = listings.group_states(await self._list())
+            active = [name for name, state in states.items() if state not in ("Empty", "Dead")]
+        await for_each(set(active) - self.left_out.keys(), check_group)
+
         known = dict(self.left_out)  # Read the offsets last, since a member may have committed and left just now.
         for name, offsets in (await self.read(partitions)).items():
             if offsets != copied.get(name) and name not in known:
                 self._leave_out(name, "it has just committed on the source. Run this again")
         self.left_out |= known
+
+        if self._gap:
+            self._progress.fail(f"on the source, {self._gap}. Start its nodes, and run this again")
 
     def check_again(self) -> None:
         """Make the next `write` recheck every group, since groups may have been used or deleted on the target."""

@@ -255,12 +255,16 @@ async def _enforces_acls(admin: Admin, node: Node) -> bool:
 
 
 async def _transactions(admin: Admin) -> list[Finding]:
+    from walrusmq.client.admin import listings
+
     try:
-        transactions = await oldest_first(admin, await admin.list_transactions())
+        listing = await listings.list_available(admin, listings.TRANSACTIONS)
+        transactions = await oldest_first(admin, listings.transaction_states(listing.entries))
     except ClientError as error:
         return [warning("open transactions weren't checked", explained(error))]
 
-    return long_transactions(
+    unchecked = [warning("open transactions weren't checked", listing.gap)] if listing.gap else []
+    return unchecked + long_transactions(
         OpenTransaction(
             transactional_id=transaction.transactional_id,
             open_ms=time.time() * 1000 - transaction.started_ms,

@@ -53,11 +53,14 @@ async def list_groups(as_json: bool, bootstrap: Servers) -> None:
 
     BEHIND is the age of the oldest unread record. Finding it needs permission to read the topic.
     """
+    from walrusmq.cli.shown_listings import list_to_show
+    from walrusmq.client.admin import listings
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        states = await admin.list_groups()
-        protocols = await admin.list_group_protocols()
+        listing = await list_to_show(admin, listings.GROUPS)
+        states = listings.group_states(listing.entries)
+        protocols = listings.group_protocols(listing.entries)
         shared = [name for name in states if protocols.get(name) == SHARE]
         positions = await offsets_of_groups(admin.share_group_offsets, shared)
         offsets = await offsets_of_groups(admin.group_offsets, [name for name in states if name not in positions])
@@ -110,7 +113,7 @@ async def list_groups(as_json: bool, bootstrap: Servers) -> None:
         if partial := [row for row in rows if row["lag"] and row["unknown_partitions"]]:
             describe = wording.command("groups describe", partial[0]["group"] if len(partial) == 1 else "GROUP")
             tell(f"The lag of {counted(len(partial), 'group')} may be higher: {describe} says why.", err=True)
-    else:
+    elif not listing.gap:
         click.echo("There are no consumer groups.", err=True)
 
 
@@ -263,7 +266,14 @@ async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]
     try:
         group = await admin.describe_group(name)
     except BrokerError as error:
-        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND or name not in (states := await admin.list_groups()):
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+
+        from walrusmq.client.admin import listings
+
+        # Its coordinator has just answered, so an outage of others doesn't matter.
+        states = listings.group_states((await listings.list_available(admin, listings.GROUPS)).entries)
+        if name not in states:
             raise
         return states[name], None
     return group.state, group

@@ -12,6 +12,8 @@ import click
 from walrusmq.cli.connecting.bootstrap import GIVEN_PROPERTIES, SECURITY_OPTIONS, bootstrap_option
 from walrusmq.cli.kafka_tools.flags import MAX_INT, Flags, Refused, parse_number, read_entries, warn
 from walrusmq.cli.output.explanations import explained
+from walrusmq.cli.shown_listings import list_to_show
+from walrusmq.client.admin import listings
 from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.servers import Servers
@@ -28,7 +30,12 @@ API_TIMEOUT_MS = 60_000
 CONNECT_AGAIN_S = 0.25
 #: A broker that is starting may cause these failures.
 PASSING_REASONS = (ConnectError.REFUSED, ConnectError.TIMEOUT, ConnectError.LOST, ConnectError.OTHER)
-PASSING_CODES = (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_CONTROLLER)
+PASSING_CODES = (
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_CONTROLLER,
+    ErrorCode.NOT_COORDINATOR,
+)
 
 
 class Properties:
@@ -169,6 +176,8 @@ async def ask(admin: Admin, what: str, request: Any, results: str | None = None,
         except (ConnectError, BrokerError) as error:
             if isinstance(error, BrokerError) and error.code not in PASSING_CODES:
                 raise
+            if "coordinator" in route:
+                admin._cluster.forget_coordinator(route["coordinator"])
             await backoff.wait(what, error)
 
 
@@ -187,8 +196,9 @@ async def list_all_topics(admin: Admin) -> Mapping[str, Any]:
 
 async def list_all_groups(admin: Admin) -> Mapping[str, Any]:
     """The listing of each group by name. Unlike `Admin`, it says which groups aren't consumer groups."""
-    from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+    return await listings.list_whole(admin, listings.GROUPS)
 
-    nodes = (await admin.describe_cluster()).nodes
-    responses = [await ask(admin, "listing groups", ListGroupsRequest(), node=node.node_id) for node in nodes]
-    return {group.group_id: group for response in responses for group in response.groups}
+
+async def list_groups_to_show(admin: Admin) -> Mapping[str, Any]:
+    """Like `list_all_groups`, but it only warns if some may be missing."""
+    return (await list_to_show(admin, listings.GROUPS)).entries

@@ -7,7 +7,7 @@ import re
 import secrets
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_groups, list_all_topics
+from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_topics, list_groups_to_show
 from walrusmq.cli.kafka_tools.flags import Flags, Refused, parse_number, read_entries, tool
 from walrusmq.cli.kafka_tools.java import format_double, in_map_order, print_line
 from walrusmq.client.configs import BROKER, GROUP, TOPIC, alter_request, describe_request
@@ -217,7 +217,7 @@ async def _list_resources(admin: Admin, kind: str) -> list[str]:
     if kind in ON_ONE_NODE:
         return [*(str(node.node_id) for node in (await admin.describe_cluster()).nodes), ""]
 
-    names = in_map_order(await list_all_groups(admin)) if kind == "groups" else []
+    names = in_map_order(await list_groups_to_show(admin)) if kind == "groups" else []
     request = ListConfigResourcesRequest(resource_types=[RESOURCES[kind].number])
     try:
         response = await ask(admin, f"listing {kind}", request, version=1)

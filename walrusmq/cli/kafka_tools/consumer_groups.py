@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.kafka_tools import offset_resets
-from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_groups, list_all_topics
+from walrusmq.cli.kafka_tools.clients import ask, connect_admin, list_all_groups, list_all_topics, list_groups_to_show
 from walrusmq.cli.kafka_tools.flags import Flags, Refused, tool, warn
 from walrusmq.cli.kafka_tools.java import (
     ToolError,
@@ -101,8 +101,7 @@ def _check_usage(flags: Flags, action: str) -> None:
         raise Refused("with --describe, --state takes no value")
 
 
-async def _list_consumer_groups(admin: Admin) -> dict[str, Any]:
-    groups = await list_all_groups(admin)
+def _consumer_groups_in(groups: Mapping[str, Any]) -> dict[str, Any]:
     return {name: groups[name] for name in in_map_order(n for n in groups if _is_consumer_group(groups[n]))}
 
 
@@ -112,7 +111,8 @@ def _is_consumer_group(listing: Any) -> bool:
 
 async def _select_groups(admin: Admin, flags: Flags) -> list[str]:
     if flags.has("--all-groups"):
-        return list(await _list_consumer_groups(admin))
+        list_groups = list_groups_to_show if flags.has("--describe") else list_all_groups
+        return list(_consumer_groups_in(await list_groups(admin)))
     return list(dict.fromkeys(flags.texts("--group")))
 
 
@@ -122,7 +122,7 @@ async def _list(admin: Admin, flags: Flags) -> None:
     titles = [title for title in ("TYPE", "STATE") if f"--{title.lower()}" in flags]
 
     rows = []
-    for name, group in (await _list_consumer_groups(admin)).items():
+    for name, group in _consumer_groups_in(await list_groups_to_show(admin)).items():
         cells = {"TYPE": group.group_type.title() or "Unknown", "STATE": group.group_state or "Unknown"}
         if (not types or cells["TYPE"] in types) and (not states or cells["STATE"] in states):
             rows.append([name, *(cells[title] for title in titles)])

@@ -133,7 +133,11 @@ async def _with_groups(admin: Admin, found: Connections, topic: str) -> Connecti
 
 async def _groups_by_member(admin: Admin, topic: str) -> dict[tuple[str, str], set[str]]:
     """The groups that read a topic, by their members' client ids and hosts. Raises a ClientError."""
-    running = [name for name, state in (await admin.list_groups()).items() if state != "Empty"]
+    from walrusmq.cli.shown_listings import list_to_show
+    from walrusmq.client.admin import listings
+
+    listing = await list_to_show(admin, listings.GROUPS)
+    running = [name for name, state in listings.group_states(listing.entries).items() if state != "Empty"]
     if len(running) > MAX_DESCRIBED_GROUPS:
         tell(f"GROUPS covers only {MAX_DESCRIBED_GROUPS} of the {len(running):,} running groups.", err=True)
 

@@ -36,7 +36,10 @@ class TopicReaders:
             tell(f"Groups with offsets in {topic}: {listed(names)}.", err=True)
 
     async def _find(self) -> dict[str, set[str]]:
-        protocols = await self._admin.list_group_protocols()
+        from walrusmq.cli.shown_listings import list_to_show
+        from walrusmq.client.admin import listings
+
+        protocols = listings.group_protocols((await list_to_show(self._admin, listings.GROUPS)).entries)
         shared = [name for name, protocol in protocols.items() if protocol == SHARE]
         others = [name for name, protocol in protocols.items() if protocol != SHARE]
         positions = await offsets_of_groups(self._admin.share_group_offsets, shared)

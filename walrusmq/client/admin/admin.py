@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from walrusmq.client import access
 from walrusmq.client.access import ALL_RULES, Acl, AclFilter, Quota
-from walrusmq.client.admin import activity, share_groups, transactions, users
+from walrusmq.client.admin import activity, listings, share_groups, transactions, users
 from walrusmq.client.admin.descriptions import ClientDescription as ClientDescription
 from walrusmq.client.admin.descriptions import ClusterDescription as ClusterDescription
 from walrusmq.client.admin.descriptions import Config as Config
@@ -50,8 +50,6 @@ from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
-from walrusmq.protocol.messages.list_groups import ListGroupsRequest
-from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
 from walrusmq.runtime.text.plurals import counted
@@ -65,7 +63,6 @@ NEWER_GROUPS = (
 """How to describe each non-classic kind of group: the API key, version, request class and result converter."""
 NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOTA_EXCEEDED})
 """A change is sent again if the broker refuses it with one of these errors."""
-STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
 """The errors that a coordinator returns for a non-member's commit while the group has members."""
 
@@ -332,28 +329,13 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def list_groups(self) -> dict[str, str]:
-        """All groups, with the state of each."""
-        responses = await self._ask_all("listing groups", ListGroupsRequest())
-        return {group.group_id: group.group_state for response in responses for group in response.groups}
+        """All groups, with the state of each. Raises BrokerError if some may be missing, as without a coordinator."""
+        return listings.group_states(await listings.list_whole(self, listings.GROUPS))
 
     @bounded
     async def list_group_protocols(self) -> dict[str, str]:
         """All groups, with the protocol of each, such as ``"classic"``, ``"consumer"`` or ``"share"``."""
-        responses = await self._ask_all("listing groups", ListGroupsRequest())
-        return {
-            group.group_id: group.group_type.lower() or "classic" for answer in responses for group in answer.groups
-        }
-
-    async def _ask_all(self, what: str, request: Any) -> list[Any]:
-        async def attempt() -> list[Any]:
-            await self._cluster.refresh(())
-            nodes = list(self._cluster.metadata.nodes)
-            responses = await asyncio.gather(*(self._cluster.ask_node(node, request) for node in nodes))
-            for response in responses:
-                check(response.error_code, what)
-            return responses
-
-        return await self._cluster.retry(what, attempt, STILL_LOADING)
+        return listings.group_protocols(await listings.list_whole(self, listings.GROUPS))
 
     @bounded
     async def describe_group(self, group: str) -> GroupDescription:
@@ -365,7 +347,7 @@ class Admin(AsyncioOnly):
             )
             return response.groups
 
-        found = the_one(await ask(DescribeGroupsRequest(groups=[group])), f"group {group}")
+        found = the_one(await ask(DescribeGroupsRequest(groups=[group], is_direct=True)), f"group {group}")
         coordinator = await self._cluster.coordinator(group)
         code = found.error_code or (ErrorCode.GROUP_ID_NOT_FOUND if found.group_state == "Dead" else 0)
         if code == ErrorCode.GROUP_ID_NOT_FOUND:  # DescribeGroups only finds classic groups
@@ -534,12 +516,7 @@ class Admin(AsyncioOnly):
     @bounded
     async def list_transactions(self) -> dict[str, str]:
         """All transactional ids, with the state of the latest transaction of each."""
-        responses = await self._ask_all("listing transactions", ListTransactionsRequest())
-        return {
-            state.transactional_id: state.transaction_state
-            for response in responses
-            for state in response.transaction_states
-        }
+        return listings.transaction_states(await listings.list_whole(self, listings.TRANSACTIONS))
 
     @bounded
     async def describe_transaction(self, transactional_id: str) -> TransactionDescription:

@@ -13,7 +13,7 @@ async def describe_transaction(cluster: Cluster, transactional_id: str) -> Trans
     what = f"transactional id {transactional_id}"
     response = await cluster.ask_coordinator(
         transactional_id,
-        DescribeTransactionsRequest(transactional_ids=[transactional_id]),
+        DescribeTransactionsRequest(transactional_ids=[transactional_id], is_direct=True),
         lambda answer: [state.error_code for state in answer.transaction_states],
         kind=TRANSACTION,
     )

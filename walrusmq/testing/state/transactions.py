@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.transactions.transaction import State
+from walrusmq.protocol.errors import NotCoordinator
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -23,6 +24,9 @@ async def transactions_in(node: Services, partition: Partition) -> dict[str, str
     """The state of each transactional id that this partition of ``__transaction_state`` stores."""
     count = len(node.image.topics[partition.topic_id].partitions)
     found = await node.slicer.run(node.transactions().transactions())
+    if partition.is_gone:
+        raise NotCoordinator(f"{partition} has moved while it was listed")
+
     return {key: transaction.state.value for key, transaction in found if partition_for(key, count) == partition.index}
 
 

@@ -20,8 +20,9 @@ from walrusmq.client.consumer.positions import GROUP
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
 from walrusmq.client.network.background_jobs import watched
+from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, Cluster
+from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, NOT_THE_COORDINATOR, Cluster
 from walrusmq.client.network.frozen_clock import ADVICE, cannot_wait, is_frozen
 from walrusmq.client.offsets.committed import fetch_some_committed
 from walrusmq.protocol.error_codes import ErrorCode
@@ -35,6 +36,14 @@ JOINING = "join"
 """JoinGroup and SyncGroup wait for the other members, so they use a separate connection with this name."""
 HEARTBEATS = "heartbeats"
 LEAVE_TIMEOUT_S = 5.0
+ALREADY_LEFT = frozenset(
+    {
+        ErrorCode.UNKNOWN_MEMBER_ID,
+        ErrorCode.GROUP_ID_NOT_FOUND,
+        ErrorCode.FENCED_INSTANCE_ID,
+        ErrorCode.FENCED_MEMBER_EPOCH,
+    }
+)
 RETRY_S = 0.1
 FIRST_CHECK_S = 0.05
 LAST_CHECK_S = 1.0
@@ -148,8 +157,30 @@ class Group:
     async def _send_leave(self, timeout_s: float) -> None:
         if (request := (self._reconciliation or self.member).leave_request()) is not None:
             async with self._best_effort("leave", timeout_s):
-                coordinator = await self._cluster.coordinator(self.member.group)
-                await self._cluster.ask_node(coordinator, request)
+                await self._leave(request)
+
+    async def _leave(self, request: Any) -> None:
+        """Follow a coordinator that has moved or stopped, but don't wait for one that can't be reached."""
+        group = self.member.group
+        backoff = RequestBackoff(self._cluster.request_timeout_s)
+        has_failed = False
+        while True:
+            try:
+                code = (await self._cluster.ask_node(await self._cluster.coordinator(group), request)).error_code
+            except ConnectError:
+                if has_failed:
+                    raise
+                has_failed = True
+                code = ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+            if not code or code in ALREADY_LEFT:
+                return
+            problem = BrokerError(code, "leaving")
+            if code not in NOT_THE_COORDINATOR:
+                raise problem
+
+            self._cluster.forget_coordinator(group)
+            await backoff.wait(f"leaving group {group}", problem)
 
     @contextlib.asynccontextmanager
     async def _best_effort(self, what: str, timeout_s: float) -> AsyncIterator[None]:
