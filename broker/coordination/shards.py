@@ -220,11 +220,6 @@ class Shards(Generic[S]):
         for index in indexes:
             await wait_while(partial(self.is_unsettled, index), until_s)
 
-    async def wait_until_writable(self, key: str) -> None:
-        """Wait briefly for the end of a rollover, before a change that is confirmed without waiting for its write."""
-        until_s = asyncio.get_running_loop().time() + LOAD_WAIT_S
-        await wait_while(partial(self.log.is_stopped, self.log.index_of(key)), until_s)
-
     async def wait_for_load(self, key: str) -> None:
         """Wait briefly if a key's shard is still loading, as it is right after it has moved here."""
         if not self.is_loading_key(key):

@@ -138,11 +138,6 @@ class StateLog:
         partition = self._led.by_name.get(self.name, {}).get(index)
         return partition is not None and (partition.may_be_deposed or partition.may_have_moved)
 
-    def is_stopped(self, index: int) -> bool:
-        """Whether this node leads a partition, but queues its writes for a rollover. A move would drop them."""
-        partition = self.get_led_partition(index)
-        return partition is not None and not partition.is_open
-
     def open(self, index: int) -> Partition:
         """Like `get_led_partition`, but raises NotCoordinator."""
         partition = self.get_led_partition(index)

@@ -20,7 +20,6 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
     """Remove each member or report its error. The remaining members rebalance."""
     coordinator = context.node.groups()
     context.connection.activity.note_leave(request.group_id)
-    await coordinator.shards.wait_until_writable(request.group_id)
 
     try:
         if context.api_version < FIRST_VERSION_WITH_SEVERAL:

@@ -192,7 +192,7 @@ class LedPartitions:
 
         partition = self.by_id.get(known.id, {}).get(index)
         if partition is not None:
-            return partition.sealed is not None
+            return not partition.is_open
         return self._store.offers.has_recent((known.id, index), known.partitions[index].open.id + 1, MOVE_WAIT_S)
 
     def leads(self, partition: PartitionImage) -> bool:

@@ -16,6 +16,7 @@ from simulation.brokers import (
     crowd,
     full_disks,
     pauses,
+    questions,
     racks,
     registry,
     rollbacks,
@@ -577,6 +578,27 @@ FOLLOWER_READS = (
     ),
 )
 
+ANSWERS = (
+    Mistake(
+        "a former coordinator forwards nothing",
+        rotations.admin_clients_meet_moves,
+        questions.ANSWERS,
+        (Edit("broker.handlers.guards.moved:_Question._may_forward", '"is_direct", False', '"is_direct", True'),),
+    ),
+    Mistake(
+        "a listing names a shard that it has skipped",
+        rotations.admin_clients_meet_moves,
+        questions.WHOLE,
+        (
+            Edit(
+                "broker.coordination.listing:ShardListing.__aiter__",
+                "if shard.index in unsettled:",
+                "if shard.index in unsettled and self._note_listed(shard):",
+            ),
+        ),
+    ),
+)
+
 DROPPER = "broker.replication.drops:Drops"
 DROPS = (
     Mistake(
@@ -612,5 +634,5 @@ DROPS = (
 )
 
 MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_REPLICA + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
-MISTAKES += SLOW_DISKS + FOLLOWER_READS
+MISTAKES += SLOW_DISKS + FOLLOWER_READS + ANSWERS
 MISTAKES += ALL_AT_ONCE + DROPS

@@ -1,0 +1,191 @@
+"""What a former leader or coordinator does with admin requests, leaves and commits."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from support.nodes.embedded import Wire
+from support.nodes.embedded_clusters import put
+from support.nodes.moving_groups import move, moving_groups
+from support.waiting import PATIENCE_S, until
+from support.wire.group_members import commit, committed, fetch_error, stable_member
+
+from walrusmq import Acl, Consumer
+from walrusmq.broker.coordination import shards
+from walrusmq.broker.gateway.context import ForwardingContext
+from walrusmq.broker.gateway.listener import FORWARDED
+from walrusmq.broker.gateway.stale_reads import StaleReads
+from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.broker.handlers.guards import moved
+from walrusmq.broker.handlers.guards.after_moves import AFTER_MOVE, AsIs
+from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.messages.describe_producers import TopicRequest
+from walrusmq.protocol.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequestGroup
+from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from walrusmq.protocol.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic
+
+APIS = {API_BY_KEY[key].name: API_BY_KEY[key] for key in HANDLER_MODULES}
+LEAVING = {"group_id": "b", "member_id": "m", "member_epoch": -1}
+MARKER = WritableTxnMarker(producer_id=9, topics=[WritableTxnMarkerTopic(name="t", partition_indexes=[0])])
+QUESTIONS = {
+    "AlterShareGroupOffsets": {"group_id": "b"},
+    "ConsumerGroupDescribe": {"group_ids": ["a", "b"]},
+    "ConsumerGroupHeartbeat": LEAVING,
+    "DeleteShareGroupOffsets": {"group_id": "b"},
+    "DescribeGroups": {"groups": ["a", "b"]},
+    "DescribeProducers": {"topics": [TopicRequest(name="t", partition_indexes=[1, 0])]},
+    "DescribeShareGroupOffsets": {"groups": [DescribeShareGroupOffsetsRequestGroup(group_id="b")]},
+    "DescribeTransactions": {"transactional_ids": ["x"]},
+    "OffsetDelete": {"group_id": "b"},
+    "OffsetFetch": {"groups": [OffsetFetchRequestGroup(group_id=name, topics=None) for name in "ab"]},
+    "ShareGroupDescribe": {"group_ids": ["b"]},
+    "ShareGroupHeartbeat": LEAVING,
+    "WriteTxnMarkers": {"markers": [MARKER]},
+}
+
+
+@pytest.fixture(autouse=True)
+def patient_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(moved, "COMMIT_TIMEOUT_S", PATIENCE_S)
+    monkeypatch.setattr(shards, "LOAD_WAIT_S", PATIENCE_S)
+
+
+async def introduce(wire: Wire, software: str) -> None:
+    await wire.ask(ApiVersionsRequest(client_software_name=software, client_software_version="2.16.0"), 3)
+
+
+def test_each_api_declares_what_a_former_leader_does_with_it() -> None:
+    assert AFTER_MOVE.keys() == APIS.keys()
+    assert {name for name, rule in AFTER_MOVE.items() if rule is not AsIs.UNAFFECTED} - FORWARDED.keys() == {"Produce"}
+
+
+async def test_answers_are_the_same_after_a_move(tmp_path: Path) -> None:
+    async def ask_all() -> list[object]:
+        return [await wire.ask(APIS[name].request(**QUESTIONS[name]), APIS[name].max_version) for name in QUESTIONS]
+
+    async with moving_groups(tmp_path) as (nodes, admin), await Wire.to(nodes[1]) as wire:
+        await nodes[1].services.transactions().leader_for("x")
+        await move(nodes, 1, TRANSACTIONS_TOPIC)
+        before = await ask_all()
+        assert (await admin.describe_group("b")).coordinator == 1
+        assert not nodes[1].metrics.forwarded
+
+        for topic in ("t", OFFSETS_TOPIC, TRANSACTIONS_TOPIC):
+            await move(nodes, 2, topic)
+        assert await ask_all() == before
+        assert (await admin.describe_group("b")).coordinator == 2
+        assert nodes[1].metrics.forwarded == {(name,): 1 for name in QUESTIONS}
+
+        for epoch in (0, 1):
+            beat = APIS["ShareGroupHeartbeat"].request(
+                **LEAVING | {"member_epoch": epoch}, subscribed_topic_names=["t"]
+            )
+            assert (await wire.ask(beat, 1)).error_code == ErrorCode.NOT_COORDINATOR
+
+        await introduce(wire, "librdkafka")
+        stable = await wire.ask(OffsetFetchRequest(group_id="b", topics=None, require_stable=True), 7)
+        assert stable.topics[0].partitions[0].committed_offset == 1
+
+        await introduce(wire, GATEWAY_CLIENT_ID)
+        assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR, "there is no second hop"
+
+
+async def test_each_deletion_happens_once_and_needs_its_right(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async def trim(wire: Wire) -> list[tuple[int, int]]:
+        topic = DeleteRecordsTopic(
+            name="t", partitions=[DeleteRecordsPartition(partition_index=at, offset=-1) for at in (0, 1)]
+        )
+        answer = await wire.ask(DeleteRecordsRequest(topics=[topic], timeout_ms=30_000), 2)
+        return [(part.error_code, part.low_watermark) for part in answer.topics[0].partitions]
+
+    caplog.set_level("INFO", "walrusmq.audit")
+    given = {
+        "authorizer": "standard",
+        "allow_everyone_if_no_acl_found": True,
+        "cluster_secret": "the same on all nodes",
+    }
+    async with moving_groups(tmp_path, **given) as (nodes, admin), await Wire.to(nodes[1]) as wire:
+        await put(list(nodes.values()), "t", b"1", b"2")
+        await admin.create_acls([Acl.allow("User:bob", "delete", group="d")])
+        await move(nodes, 2, "t")
+        await move(nodes, 2)
+
+        assert await trim(wire) == [(0, 2), (0, 0)]
+        assert caplog.text.count("deleted records of") == 2
+        async with await Wire.to(nodes[3]) as never_led:
+            assert await trim(never_led) == [(ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)] * 2
+
+        answer = await wire.ask(DeleteGroupsRequest(groups_names=["b", "a", "d"]), 2)
+        codes = [(result.group_id, result.error_code) for result in answer.results]
+        assert codes == [("b", 0), ("a", 0), ("d", ErrorCode.GROUP_AUTHORIZATION_FAILED)]
+        assert await admin.list_groups() == {}
+
+
+async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with moving_groups(tmp_path) as (nodes, admin), await Wire.to(nodes[1]) as wire:
+        member = await stable_member(wire, "b", session_timeout_ms=600_000)
+        named = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
+        for offset in (5, 7):
+            await move(nodes, 2)
+            assert await commit(wire, "d", offset) == ErrorCode.NOT_COORDINATOR, "that is no member"
+            assert await commit(wire, "b", offset, **named) == 0
+            assert await member.heartbeat(wire) == ErrorCode.NOT_COORDINATOR
+            assert await commit(wire, "b", offset + 1, **named) == ErrorCode.NOT_COORDINATOR
+            assert await committed(wire, "b") == (offset, "")
+            await move(nodes, 1)
+            assert await member.heartbeat(wire) == 0
+
+        await move(nodes, 3)
+        with monkeypatch.context() as stuck:
+            stuck.setattr(moved, "COMMIT_TIMEOUT_S", 0.01)
+            stuck.setattr(StaleReads, "forward", lambda *_: asyncio.Event().wait())
+            assert await commit(wire, "b", 9, **named) == ErrorCode.NOT_COORDINATOR
+        assert not nodes[1].services.reads().clients
+        assert await commit(wire, "b", 10, **named) == ErrorCode.NOT_COORDINATOR
+
+        leave = LeaveGroupRequest(group_id="b", members=[MemberIdentity(member_id=member.member_id)])
+        assert (await wire.ask(leave, 5)).error_code == 0
+        assert not (await admin.describe_group("b")).members
+
+
+async def test_a_request_follows_one_more_move_but_not_two(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+
+    ask, targets = ForwardingContext.ask, []
+
+    async def ask_too_late(*arguments):
+        if targets:
+            await move(nodes, targets.pop(0))
+        return await ask(*arguments)
+
+    monkeypatch.setattr(ForwardingContext, "ask", ask_too_late)
+    async with moving_groups(tmp_path, gateway_listen="127.0.0.1:0") as (nodes, _):
+        for connect in (Wire.to, Wire.through):
+            await move(nodes, 2)
+            async with await connect(nodes[1]) as wire:
+                targets += [3]
+                assert await committed(wire, "b") == (1, "")
+                targets += [2, 3]
+                assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+async def test_our_consumer_leaves_after_a_move_even_if_nothing_is_forwarded(tmp_path: Path, protocol: str) -> None:
+    async with moving_groups(tmp_path, feature_level_max=9) as (nodes, admin), await Wire.to(nodes[1]) as wire:
+        async with Consumer(
+            nodes[1].bootstrap_servers, "t", group="d", group_protocol=protocol, enable_auto_commit=False
+        ) as consumer:
+            await until(consumer.assignment)
+            await move(nodes, 2)
+        assert not (await admin.describe_group("d")).members
+        assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR

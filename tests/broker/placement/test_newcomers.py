@@ -1,0 +1,102 @@
+"""A new node gets coordinators only once running clients know it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+from confluent_kafka.admin import AdminClient
+from support.metadata.image_commands import Applied, create, register
+from support.nodes.embedded import running_node, settings
+from support.processes.broker_process import free_address
+from support.waiting import PATIENCE_S, until
+
+from walrusmq import Admin
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, MarkBalanced, SetFeatureLevel
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.placement import newcomers
+from walrusmq.broker.placement.balance import Balance
+from walrusmq.broker.placement.disks import Disks
+from walrusmq.broker.placement.newcomers import Newcomers
+from walrusmq.runtime.timing.time_slicer import run_to_end
+
+
+def founder_with(name: str = OFFSETS_TOPIC) -> Applied:
+    topic = create(1, 4)
+    topic.name = name
+    topic.is_automatic = True
+    return Applied(register(1), SetFeatureLevel(level=FEATURE_LEVEL), topic)
+
+
+@pytest.mark.parametrize(
+    ("topic", "joined_s", "waiting"), [(OFFSETS_TOPIC, 331, {2}), (OFFSETS_TOPIC, 330, set()), ("other", 331, set())]
+)
+def test_a_node_that_joins_an_old_cluster_waits_once(topic: str, joined_s: int, waiting: set[int]) -> None:
+    cluster, tracked = founder_with(topic), Newcomers(founded_s=0)
+    assert not tracked.update(cluster.image, joined_s)
+    for waited_s, expected in ((0, waiting), (329, waiting), (330, set())):
+        cluster.apply(register(2))
+        assert tracked.update(cluster.image, joined_s + waited_s) == expected
+
+
+def test_a_node_that_starts_during_the_wait_holds_the_newcomer_back_too() -> None:
+    cluster = founder_with()
+    cluster.apply(register(2))
+    assert Newcomers(founded_s=0).update(cluster.image, 1000) == {2}
+
+    cluster.apply(MarkBalanced(since_index=cluster.image.pending_balance.since_index))
+    assert not Newcomers(founded_s=0).update(cluster.image, 1000)
+
+
+@pytest.mark.parametrize("topic", [OFFSETS_TOPIC, TRANSACTIONS_TOPIC])
+def test_balancing_isnt_done_while_a_node_waits(topic: str) -> None:
+    cluster, balance = founder_with(topic), Balance()
+    cluster.apply(register(2))
+
+    def plan(*waiting: int):
+        balance.hold_back(frozenset(waiting))
+        return run_to_end(balance.plan(cluster.image, settings(Path("unused")), Disks({})))
+
+    assert not any(each.moves or each.done_since_index for each in [plan(2) for _ in range(4)])
+    assert [move.next_leader for move in plan().moves] == [2, 2]
+
+
+@pytest.mark.slow
+async def test_a_running_client_lists_all_groups_throughout_a_join(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def listed() -> list[str]:
+        found = client.list_consumer_groups(request_timeout=PATIENCE_S).result()
+        return found.errors or sorted(group.group_id for group in found.valid)
+
+    def count_moved(topic: str) -> int:
+        return sum(partition.open.leader == 2 for partition in old.image.topics_by_name[topic].partitions)
+
+    given = {"offsets_topic_num_partitions": 4, "monitor_check_ms": 100, "auto_leader_rebalance_enable": True}
+    given |= {"replica_rejoin_ms": 100}
+    address, groups = free_address(), list("abcd")
+    async with (
+        running_node(tmp_path / "1", internal_listen=address, **given) as old,
+        Admin(old.bootstrap_servers) as admin,
+    ):
+        await admin.create_topic("t", partitions=2)
+        for group in groups:
+            await admin.reset_group(group, "earliest", "t")
+    os.utime(tmp_path / "1" / "node.json", (0, 0))
+
+    async with running_node(tmp_path / "1", internal_listen=address, **given) as old:
+        client = AdminClient({"bootstrap.servers": old.bootstrap_servers, "log_level": 0})
+        assert await asyncio.to_thread(listed) == groups
+
+        async with running_node(tmp_path / "2", internal_listen=free_address(), join=address, **given):
+            await until(lambda: count_moved("t"))
+            await asyncio.sleep(0.5)  # five more checks
+            assert await asyncio.to_thread(listed) == groups
+            assert (count_moved(OFFSETS_TOPIC), bool(old.image.pending_balance.since_index)) == (0, True)
+
+            await asyncio.to_thread(client.list_topics, timeout=PATIENCE_S)  # its periodic refresh
+            monkeypatch.setattr(newcomers, "UNKNOWN_FOR_S", 0)
+            await until(lambda: count_moved(OFFSETS_TOPIC) == 2 and not old.image.pending_balance.since_index)
+            assert await asyncio.to_thread(listed) == groups
