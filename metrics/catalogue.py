@@ -221,7 +221,7 @@ BYTES_FETCHED = Metric(
 FORWARDED = Metric(
     "walrus_forwarded_total",
     Kind.COUNTER,
-    "Batches and reads that this node received from clients, and forwarded to the partition's leader.",
+    "Clients' batches and requests that this node forwarded to the current leader or coordinator.",
     ("api",),
 )
 DROPPED_RECORDS = Metric(

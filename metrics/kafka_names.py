@@ -134,8 +134,8 @@ TOPIC_BYTES = Metric("walrus_topic_size_bytes", Kind.GAUGE, "The size of one rep
 LEFT_OUT = Metric(
     "walrus_metrics_left_out",
     Kind.GAUGE,
-    "Items without their own series: partitions beyond metrics.partitions, and groups beyond 1,000 per node. "
-    "The longest idle groups go first, and running_groups counts those with members.",
+    "Items without series: partitions beyond metrics.partitions, groups beyond 1,000 per node, and unreported "
+    "partitions or coordinator shards. The longest idle groups go first, and running_groups counts those with members.",
     ("kind",),
 )
 

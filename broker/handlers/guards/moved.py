@@ -16,6 +16,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.after_moves import ONE_GROUP, OfMember, ToCoordinators, ToLeaders
 from walrusmq.broker.handlers.guards.moved_parts import ask_again, is_refused
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID, is_past_or_next_leader
+from walrusmq.broker.metadata.appliers import FIRST_SEGMENT_ID
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S, wait_while
 from walrusmq.broker.server.handling import Function, Outcome, Route, when_ready
@@ -196,8 +197,12 @@ class _Question:
         if self._context.is_gateway or node.led.leads(partition):  # it can only have moved during this request
             return node.image.applied_index != self._applied_index
 
-        # A restart forgets the hand-overs, but the node stays the preferred leader.
-        return partition.assigned[0] == node.me.node_id or is_past_or_next_leader(node, topic, index)
+        if is_past_or_next_leader(node, topic, index):
+            return True
+
+        # After a restart or a failover, this node can't tell whether it has led the partition.
+        has_rolled = partition.open.id > FIRST_SEGMENT_ID
+        return has_rolled and not node.led.moves.is_intact_since(topic.id, index, topic.epoch_floor)
 
 
 class _Commit(_Question):

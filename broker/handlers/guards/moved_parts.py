@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from copy import copy
+from operator import attrgetter
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, ErrorFields, Outcome, Unanswered, error_fields_of
+from walrusmq.broker.server.handling import (
+    CLOSE_CONNECTION,
+    SHORT_ELEMENTS,
+    ErrorFields,
+    Outcome,
+    Unanswered,
+    error_fields_of,
+)
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.timing.time_slicer import Steps
@@ -15,6 +23,7 @@ from walrusmq.runtime.timing.waits import Deferred
 
 #: A request that gets one of these has had no effect.
 MOVED = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
+_error_code = attrgetter("error_code")
 
 Forward = Callable[[Any, Context], Awaitable[Any]]
 
@@ -31,9 +40,14 @@ def _has_moved_part(part: Any, fields: ErrorFields) -> Steps[bool]:
         return True
 
     for name, inner in fields.lists:
-        for element in getattr(part, name) or ():
-            has_moved = (yield from _has_moved_part(element, inner)) if inner.lists else element.error_code in MOVED
-            if has_moved:
+        elements = getattr(part, name) or ()
+        if not inner.lists and len(elements) <= SHORT_ELEMENTS:  # the usual list of partitions takes one step
+            if not MOVED.isdisjoint(map(_error_code, elements)):
+                return True
+            continue
+
+        for element in elements:
+            if (yield from _has_moved_part(element, inner)):
                 return True
             yield
     return False

@@ -15,6 +15,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker.activity import cluster_activity
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.coordination import shards
+from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.cli import main
@@ -117,7 +118,11 @@ async def test_both_ends_of_a_move_wait_so_that_one_lists_the_shard(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("walrusmq.broker.partitions.led_partitions.MOVE_WAIT_S", PATIENCE_S)
-    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as old, await Wire.to(nodes[2]) as new:
+    async with (
+        moving_groups(tmp_path) as (nodes, admin),
+        await Wire.to(nodes[1]) as old,
+        await Wire.to(nodes[2]) as new,
+    ):
         proposed, may_propose, propose = asyncio.Event(), asyncio.Event(), nodes[1].proposer.propose_batched
 
         async def held(*arguments):
@@ -130,7 +135,14 @@ async def test_both_ends_of_a_move_wait_so_that_one_lists_the_shard(
         await until(proposed.is_set)
 
         answers = [asyncio.create_task(wire.ask(ListGroupsRequest(include_shards=True), 5)) for wire in (old, new)]
-        assert not (await asyncio.wait(answers, timeout=0.1))[0]
+        offset = asyncio.create_task(admin.group_offsets("b"))
+        assert not (await asyncio.wait([*answers, offset], timeout=0.1))[0]
+
+        with monkeypatch.context() as impatient:
+            impatient.setattr(shards, "LOAD_WAIT_S", 0)
+            listing = ShardListing(nodes[1].coordinator.shards)
+            assert [shard.index async for shard in listing] == [1, 0]
+            assert listing.covered.indexes == [1], "the next leader may have changed shard 0 by now"
         may_propose.set()
         await moving
 
@@ -138,6 +150,7 @@ async def test_both_ends_of_a_move_wait_so_that_one_lists_the_shard(
             ([group.group_id for group in each.groups], each.shards.indexes) for each in await asyncio.gather(*answers)
         ]
         assert found == [(["a"], [1]), (["b"], [0])]
+        assert await offset == {("t", 0): 1}
 
 
 @pytest.mark.slow

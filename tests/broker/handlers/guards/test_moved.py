@@ -179,6 +179,19 @@ async def test_a_request_follows_one_more_move_but_not_two(tmp_path: Path, monke
                 assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
 
 
+@pytest.mark.slow
+async def test_a_former_coordinator_still_forwards_after_a_restart(tmp_path: Path) -> None:
+    async with moving_groups(tmp_path, offsets_topic_replication_factor=1) as (nodes, admin):
+        await move(nodes, 3)
+        await move(nodes, 1)
+        await admin.group_offsets("b")  # node 1 has loaded it
+        await nodes.kill(3)
+        await nodes.start(3)
+        await until(lambda: nodes[3].store.resources.lease.is_valid)
+        async with await Wire.to(nodes[3]) as wire:
+            assert await committed(wire, "b") == (1, "")
+
+
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 async def test_our_consumer_leaves_after_a_move_even_if_nothing_is_forwarded(tmp_path: Path, protocol: str) -> None:
     async with moving_groups(tmp_path, feature_level_max=9) as (nodes, admin), await Wire.to(nodes[1]) as wire:
