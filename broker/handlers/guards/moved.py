@@ -19,7 +19,7 @@ from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID, is
 from walrusmq.broker.metadata.appliers import FIRST_SEGMENT_ID
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S, wait_while
-from walrusmq.broker.server.handling import Function, Outcome, Route, when_ready
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, Function, Outcome, Route, when_ready
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 #: How long a forwarded commit may take. The member's heartbeats wait behind it.
 COMMIT_TIMEOUT_S = 1.0
+OFFSET_FETCH_KEY = 9
 
 Place = tuple[str, int]
 """A partition whose leader must answer a part of a request: its topic's name, and its index."""
@@ -50,7 +51,9 @@ async def _serve_admin(rule: Forwarded, handler: Function, request: Any, context
         outcome = handler(request, context)
         return await outcome if type(outcome) is CoroutineType else outcome
 
-    return await _Question(rule, handler, request, context).check_in_slices(handler(request, context))
+    may_crash = context.connection.is_librdkafka and request.SCHEMA.api_key == OFFSET_FETCH_KEY
+    question = _LibrdkafkaOffsets if may_crash else _Question
+    return await question(rule, handler, request, context).check_in_slices(handler(request, context))
 
 
 def _serve_member(rule: OfMember, handler: Function, request: Any, context: Context) -> Outcome:
@@ -203,6 +206,21 @@ class _Question:
         # After a restart or a failover, this node can't tell whether it has led the partition.
         has_rolled = partition.open.id > FIRST_SEGMENT_ID
         return has_rolled and not node.led.moves.is_intact_since(topic.id, index, topic.epoch_floor)
+
+
+class _LibrdkafkaOffsets(_Question):
+    """An OffsetFetch of librdkafka, whose admin client crashes on NOT_COORDINATOR.
+
+    A stopping node can't always forward. It closes the connection then, which it is about to do anyway.
+    """
+
+    __slots__ = ()
+
+    async def _complete(self, response: Outcome) -> Outcome:
+        response = await super()._complete(response)
+        node = self._context.node
+        is_stopping = node.led.moves.is_redirecting or node.fetches.is_ending_waits
+        return CLOSE_CONNECTION if is_stopping and await self._is_refused(response) else response
 
 
 class _Commit(_Question):

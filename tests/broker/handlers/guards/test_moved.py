@@ -98,6 +98,13 @@ async def test_answers_are_the_same_after_a_move(tmp_path: Path) -> None:
         await introduce(wire, GATEWAY_CLIENT_ID)
         assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR, "there is no second hop"
 
+        await introduce(wire, "librdkafka")
+        nodes[1].led.moves.begin_redirecting()
+        assert await fetch_error(wire, "b") == 0, "a stopping node forwards while it can"
+        nodes[1].services.fetches.is_ending_waits = True
+        wire.send(OffsetFetchRequest(group_id="b"), 7)
+        assert await wire.is_closed_by_peer()
+
 
 async def test_each_deletion_happens_once_and_needs_its_right(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def trim(wire: Wire) -> list[tuple[int, int]]:
