@@ -15,6 +15,7 @@ from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceTyp
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import (
     MAX_RECORDS_PER_REQUEST,
+    SCHEMAS_TOPIC,
     check_known_to_all,
     missing_topic,
     validate_topic_name,
@@ -27,6 +28,8 @@ from walrusmq.broker.settings.topic_configs import check_together, find_topic_co
 from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolation
 from walrusmq.protocol.features import Feature
+
+POLICY = "cleanup.policy"
 
 #: Kafka's other config resources.
 KINDS_ELSEWHERE = {8: "loggers"}
@@ -137,7 +140,14 @@ class ConfigPlanner:
         command = _command(ResourceType.TOPIC, name, values, present, alteration.is_whole)
         changed = {**present, **{config.name: config.value for config in command.configs}}
         check_together({name: value for name, value in changed.items() if value is not None}, self._settings)
+
+        if name == SCHEMAS_TOPIC and self._settings.schema_registry and present.get(POLICY) == "compact":
+            self._check_registrys_policy(changed[POLICY])
         return command
+
+    def _check_registrys_policy(self, policy: str | None) -> None:
+        if (inherited_text(POLICY, self._settings) if policy is None else policy) != "compact":
+            raise InvalidConfig(f"the schema registry needs {SCHEMAS_TOPIC} to have {POLICY}=compact")
 
     def _topic_value(self, change: Change, present: Mapping[str, str]) -> str | None:
         value = change.value

@@ -1,15 +1,17 @@
 """``topics purge``, and what ``topics list`` shows on a terminal."""
 
 import json
+import shlex
 import time
 
+import confluent_kafka
 import pytest
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
 from walrusmq.cli.topics import command
 from walrusmq.client.network.connection import Connection
-from walrusmq.testing import Cluster
+from walrusmq.testing import Broker, Cluster
 
 
 @pytest.fixture
@@ -65,6 +67,92 @@ def test_the_advice_for_a_compacted_topic_lets_no_retention_delete_it(run):
     advice = run("topics purge table -y", code=1)
     assert "retention.ms=-1" in advice
     assert "retention.bytes=-1" in advice
+
+
+def send_aged(walrus, ages):
+    """Each letter is a record: old, new or undated."""
+    now_ms = int(time.time() * 1000)
+    producer = confluent_kafka.Producer({"bootstrap.servers": walrus.bootstrap_servers})
+    for age in ages:
+        producer.produce("t", age, partition=0, timestamp={"o": now_ms - 9_000_000, "n": now_ms, "u": -1}[age])
+    producer.flush()
+
+
+@pytest.mark.parametrize(
+    ("ages", "kept"), [("uu", "uu"), ("oouuuuuuuun", "uuuuuuuun"), ("ouoon", "uoon"), ("uooon", "n"), ("oo", "")]
+)
+def test_a_purge_by_age_keeps_a_record_without_a_timestamp_unless_many_old_ones_follow(
+    run, walrus, monkeypatch, ages, kept
+):
+    monkeypatch.setattr("walrusmq.cli.topics.old_records.LOOK_BACK", 3)
+    run("topics create t")
+    send_aged(walrus, ages)
+
+    assert json.loads(run("topics purge t -y --older-than 1h --json"))["records"] == len(ages) - len(kept)
+    assert run("consume t").split() == list(kept)
+
+
+def test_a_purge_by_age_says_if_it_may_not_read_the_timestamps(run, walrus):
+    run("topics create t")
+    send_aged(walrus, "on")
+    walrus.fail("Fetch", error="TOPIC_AUTHORIZATION_FAILED")
+
+    asked = run("topics purge t --older-than 1h", code=1)
+    assert "without a timestamp go too" in asked
+    assert "would lose 1 record" in asked
+
+
+def test_a_purge_passes_markers_and_names_an_open_transaction_that_it_would_cut(run, walrus):
+    with Producer(walrus.bootstrap_servers, transactional_id="job") as producer:
+        for _ in range(3):
+            with producer.transaction():
+                producer.send("t", "old", timestamp_ms=int(time.time() - 9000) * 1000)
+
+        with producer.transaction():
+            producer.send("t", "new")
+            assert "transaction" not in run("topics purge t --older-than 1h", code=1)
+            assert "Wait until job has ended" in run("topics purge t", code=1)
+            assert run("topics purge t -y --older-than 1h") == "purged 3 records from t\n"
+
+
+def test_a_purge_names_a_lagging_group_and_its_advice_saves_the_kept_records(run, walrus):
+    run("topics create t")
+    send_aged(walrus, "oonn")
+    run("consume t --group lagging --max 1")
+    run("consume t --group ahead --max 2")
+
+    asked = run("topics purge t --older-than 1h", code=1)
+    assert "ahead" not in asked
+
+    run("topics purge t -y --older-than 1h")
+    assert main(shlex.split(asked.split("`")[1])[1:]) == 0
+    with Admin(walrus.bootstrap_servers) as admin:
+        assert admin.group_offsets("lagging") == {("t", 0): 2}
+
+
+def test_the_registrys_topic_can_be_neither_purged_nor_given_a_policy_that_stops_it(run):
+    with Broker(schema_registry=True) as broker:
+        bootstrap = broker.bootstrap_servers
+        run("topics create _schemas -c cleanup.policy=compact", bootstrap=bootstrap)
+        run("topics alter _schemas -c segment.ms=1d", bootstrap=bootstrap)
+
+        for line in (
+            "purge _schemas -y",
+            "alter _schemas --reset cleanup.policy",
+            "alter _schemas -c cleanup.policy=delete",
+        ):
+            assert "the schema registry" in run(f"topics {line}", code=1, bootstrap=bootstrap)
+
+
+@pytest.mark.parametrize(
+    "options", ["--reset retension.ms", "-c segment.ms=1d --reset segment.ms", "-c segment.ms=1d -c segment.ms=2d"]
+)
+def test_a_change_that_has_no_effect_is_named(run, walrus, capsys, options):
+    run("topics create t")
+
+    assert main(f"topics alter t {options} --reset flush.ms -b {walrus.bootstrap_servers}".split()) == 0
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "no effect" in line or "only the last" in line
 
 
 def test_a_terminal_gets_details_with_as_many_requests_for_more_topics(run, monkeypatch):

@@ -251,7 +251,9 @@ async def _shift_offsets(
     starts = {where: old for where in end if (old := before.get(where)) is not None}
     if by > 0:
         starts |= await _next_records(admin, {where: (old, end[where]) for where, old in starts.items()}, by)
-    wanted = {where: start + by for where, start in starts.items()}
+        wanted = {where: start + by for where, start in starts.items()}
+    else:
+        wanted = await _step_back(admin, starts, -by)
 
     if unread := ", ".join(str(where) for where in sorted(end.keys() - wanted.keys())):
         if not wanted or any(topics.values()):
@@ -262,6 +264,15 @@ async def _shift_offsets(
     if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
         tell(f"A move by {by} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
     return nearest
+
+
+async def _step_back(admin: Admin, starts: Mapping[TopicPartition, int], count: int) -> dict[TopicPartition, int]:
+    """The gap after a restore doesn't count."""
+    from walrusmq.client.offsets.gaps import start_of_last
+    from walrusmq.client.offsets.lookups import find_gaps
+
+    gaps = await find_gaps(admin._cluster, (where.topic for where in starts))
+    return {where: start_of_last(count, start, gaps.get(where, ())) for where, start in starts.items()}
 
 
 async def _next_records(

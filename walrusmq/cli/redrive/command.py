@@ -11,11 +11,11 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
+from walrusmq.cli.groups.topic_readers import TopicReaders
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, json_option, report, show_result, tell
 from walrusmq.cli.redrive.dead_letters import CODEC, Origins, TemporarilyUndeliverable, Undeliverable
 from walrusmq.cli.redrive.original_records import WAIT_MS
-from walrusmq.cli.redrive.topic_readers import TopicReaders
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
 from walrusmq.client.errors import check

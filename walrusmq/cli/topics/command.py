@@ -53,6 +53,8 @@ def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dic
         name = name.strip()
         if not equals or not name:
             raise click.BadParameter(f"{text!r} should look like retention.ms=7d")
+        if name in configs:
+            tell(f"--config names {name} again, and only the last value counts.", err=True)
         configs[name] = plain_value(name, value)
     return configs
 
@@ -341,6 +343,8 @@ async def alter(
         for topic in found:
             result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}
             await _alter(admin, topic.name, changes, partitions, replicas)
+            if reset and topic is found[0]:
+                await _warn_of_resets(admin, topic.name, config, reset)
             if replicas is not None:
                 result["replicas"] = replicas
             show_result(as_json, result, f"changed {topic.name}")
@@ -348,6 +352,18 @@ async def alter(
             tell("There are no topics.", err=True)
         elif replicas is not None and not as_json:
             tell(what_happens_next(await find_replication(admin, found)))
+
+
+async def _warn_of_resets(admin: Admin, topic: str, config: dict[str, str], reset: tuple[str, ...]) -> None:
+    """A broker resets even a setting that doesn't exist."""
+    from walrusmq.broker.settings.topic_configs import find_topic_config
+    from walrusmq.cli.topics.setting_effects import readable_configs
+
+    for name in reset:
+        if name in config:
+            tell(f"--config {name} had no effect, since --reset names it too.", err=True)
+        elif find_topic_config(name) is None and name not in await readable_configs(admin, topic):
+            tell(f"--reset {name} had no effect: {topic} shows no such setting.", err=True)
 
 
 async def _alter(
@@ -416,13 +432,17 @@ def _past_moment(_: click.Context, __: click.Parameter, text: str | None) -> dat
 async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Delete records, and keep the topics, their settings and groups.
 
-    With --older-than, each partition keeps everything from its first newer record on.
+    With --older-than, each partition keeps everything from its first newer record on. A record without a timestamp
+    counts as newer, unless 10,000 old ones follow it.
     """
     from walrusmq.cli.topics.purge import delete_records, plan_purge
+    from walrusmq.cli.topics.purge_effects import warn_of_effects
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         plans = [await plan_purge(admin, await existing(admin, name), before) for name in dict.fromkeys(names)]
+        await warn_of_effects(admin, plans)
+
         if not yes and any(plan.starts for plan in plans):
             which = "all that it has" if before is None else f"those before {before.astimezone():%Y-%m-%d %H:%M:%S %z}"
             for plan in plans:

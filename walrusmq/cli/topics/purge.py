@@ -7,16 +7,20 @@ from datetime import datetime
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.commands import Failed, tell
+from walrusmq.cli.topics.old_records import find_end_of_old
 from walrusmq.cli.topics.setting_effects import POLICY, PROTECTION, is_protected, readable_configs
 from walrusmq.client.admin.admin import Admin, TopicDescription
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.counting import Span
+from walrusmq.client.offsets.lookups import timestamp_of
 from walrusmq.findings.wording import command
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 
 #: On a full disk, each partition may have to wait until those before it have freed some room.
 DELETE_TIMEOUT_S = 60
+NO_REPLICA = "a disk has failed, or the only node with some of its records is down. `walrusmq doctor` says which"
 
 
 class Purge(NamedTuple):
@@ -39,7 +43,9 @@ async def plan_purge(admin: Admin, topic: TopicDescription, before: datetime | N
     ends = await admin.find_offsets(name, "latest", partitions=led)
     if before is not None:
         newer = await admin.find_offsets(name, before, partitions=led)
-        ends = {where: min(end, newer[where]) for where, end in ends.items()}
+        for where, end in ends.items():
+            span = Span(where, firsts[where], end)
+            ends[where] = await find_end_of_old(admin._cluster, span, min(end, newer[where]), timestamp_of(before))
 
     spans = {where: (firsts[where], end) for where, end in ends.items() if end > firsts[where]}
     counts = await admin.count_records(spans, isolation_level="read_uncommitted")
@@ -58,6 +64,8 @@ async def _refuse_kept_topic(admin: Admin, name: str) -> None:
         problem = f"can't tell whether {name} is protected: that needs the right DESCRIBE_CONFIGS"
     elif name in ("__consumer_offsets", "__transaction_state", "__share_group_state"):
         problem = f"{name} belongs to the broker"
+    elif name == "_schemas" and configs.get(POLICY, "").strip() == "compact":
+        problem = f"{name} belongs to the schema registry"
     elif is_protected(configs):
         problem = f"{name} is protected: set its {PROTECTION} to false first"
     elif configs.get(POLICY, "").strip() == "compact":
@@ -82,7 +90,8 @@ async def delete_records(admin: Admin, purge: Purge) -> None:
         codes = {result.partition_index: result.error_code for topic in response.topics for result in topic.partitions}
         for index in (partition.partition_index for partition in partitions):
             if code := codes.get(index, ErrorCode.UNKNOWN_SERVER_ERROR):
-                raise BrokerError(code, f"purging {TopicPartition(purge.topic, index)}")
+                hint = NO_REPLICA if code == ErrorCode.KAFKA_STORAGE_ERROR else None
+                raise BrokerError(code, f"purging {TopicPartition(purge.topic, index)}", hint)
             del pending[index]
 
     async def attempt() -> None:

@@ -94,18 +94,18 @@ def _losses(before: Configs, after: Configs) -> list[str]:
     if is_compacted(after) and not is_compacted(before):
         losses.append("all but the last record of each key")
 
-    retention_ms = _limit(after, RETENTION_MS)
-    if retention_ms < _limit(before, RETENTION_MS):
+    retention_ms = retention_limit(after, RETENTION_MS)
+    if retention_ms < retention_limit(before, RETENTION_MS):
         losses.append(f"records that are older than {_age_text(retention_ms)}")
 
-    retention_bytes = _limit(after, RETENTION_BYTES)
-    if retention_bytes < _limit(before, RETENTION_BYTES):
+    retention_bytes = retention_limit(after, RETENTION_BYTES)
+    if retention_bytes < retention_limit(before, RETENTION_BYTES):
         losses.append(f"the oldest records of a partition with more than {retention_bytes:,} bytes")
 
     return losses
 
 
-def _limit(configs: Configs, name: str) -> float:
+def retention_limit(configs: Configs, name: str) -> float:
     """A limit of retention, which is infinite unless it applies."""
     limit = int(configs.get(name, -1))
     applies = limit >= 0 and "delete" in configs.get(POLICY, "")

@@ -1,4 +1,4 @@
-"""Names the groups that read a topic, for ``walrusmq redrive``."""
+"""Names the groups that read a topic, for ``walrusmq redrive`` and ``walrusmq topics purge``."""
 
 from __future__ import annotations
 
@@ -8,10 +8,13 @@ from walrusmq.cli.groups.lags import offsets_of_groups
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import listed, tell
-from walrusmq.client import Admin, ClientError
+from walrusmq.client import Admin, ClientError, TopicPartition
 
 MAX_SEARCH_S = 5
 """Each group costs a request, and the names are only for information."""
+
+Readers = dict[str, dict[TopicPartition, int]]
+"""Each group's offsets in one topic."""
 
 
 class TopicReaders:
@@ -19,23 +22,28 @@ class TopicReaders:
 
     def __init__(self, admin: Admin) -> None:
         self._admin = admin
-        self._by_topic: dict[str, set[str]] | None = None
+        self._by_topic: dict[str, Readers] | None = None
+        self.share_groups: set[str] = set()
 
     async def tell(self, topic: str) -> None:
         """Print the groups that have offsets in a topic, as far as the user may see them."""
+        if readers := await self.of(topic):
+            tell(f"Groups with offsets in {topic}: {listed(readers)}.", err=True)
+
+    async def of(self, topic: str) -> Readers:
+        """The groups that have offsets in a topic. If they can't be found, this says so."""
         if self._by_topic is None:
             self._by_topic = {}
             try:
                 self._by_topic = await asyncio.wait_for(self._find(), MAX_SEARCH_S)
             except ClientError as error:
-                tell(f"Those groups can't be named: {explained(error)}", err=True)
+                tell(f"The groups that read {topic} can't be named: {explained(error)}", err=True)
             except TimeoutError:
-                tell("Naming those groups takes too long: `walrusmq groups list` shows them.", err=True)
+                tell(f"Naming the readers of {topic} takes too long: `walrusmq groups list` shows them.", err=True)
 
-        if names := self._by_topic.get(topic):
-            tell(f"Groups with offsets in {topic}: {listed(names)}.", err=True)
+        return self._by_topic.get(topic, {})
 
-    async def _find(self) -> dict[str, set[str]]:
+    async def _find(self) -> dict[str, Readers]:
         from walrusmq.cli.shown_listings import list_to_show
         from walrusmq.client.admin import listings
 
@@ -45,9 +53,14 @@ class TopicReaders:
         positions = await offsets_of_groups(self._admin.share_group_offsets, shared)
         offsets = await offsets_of_groups(self._admin.group_offsets, others)
 
-        by_topic: dict[str, set[str]] = {}
-        for name in protocols:
-            for where in positions.get(name) or offsets.get(name) or ():
-                by_topic.setdefault(where.topic, set()).add(name)
+        self.share_groups = set(shared)
+        for name, found in positions.items():
+            offsets[name] = {where: each.start_offset or 0 for where, each in (found or {}).items()}
+
+        by_topic: dict[str, Readers] = {}
+        for name, committed in offsets.items():
+            for where, offset in (committed or {}).items():
+                readers = by_topic.setdefault(where.topic, {})
+                readers.setdefault(name, {})[where] = offset
 
         return by_topic
