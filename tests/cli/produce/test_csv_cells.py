@@ -16,9 +16,9 @@ MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
 REGION = {"type": "enum", "name": "Region", "symbols": ["EU", "NA"]}
 
 
-def stored(kind, cell, decimal=None, date_formats=(), zone=None):
+def stored(kind, cell, decimal=None, date_formats=(), zone=None, **more):
     schema = AvroSchema.parse(json.dumps({"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]}), {})
-    reader = CellReader(schema.field_forms(), decimal=decimal, date_formats=date_formats, zone=zone)
+    reader = CellReader(schema.field_forms(), decimal=decimal, date_formats=date_formats, zone=zone, **more)
     return schema.decode(schema.encode(reader.read({"a": cell}), as_json=True), as_json=True)["a"]
 
 
@@ -76,6 +76,8 @@ def test_a_cell_with_two_meanings_is_refused_until_an_option_chooses(kind, cell,
         ("int", "1.5"),
         ("int", "NA"),
         ("int", "1_0"),
+        ("long", "1.23457e+11"),
+        (["null", REGION], "Na"),
         ("double", "1e999"),
         ("boolean", "2"),
         (DATE, "20200231"),
@@ -98,6 +100,10 @@ def test_a_time_is_refused_while_the_clocks_change():
         with pytest.raises(ValueError, match="clocks change"):
             stored(STAMP, cell, zone=paris)
 
+    for side, hour in ("before", "00"), ("after", "01"):
+        assert stored(STAMP, "2020-10-25 02:30", zone=paris, clock_change=side) == f"2020-10-25T{hour}:30:00Z"
+        assert stored(STAMP, "2020-01-15 12:00", zone=paris, clock_change=side) == "2020-01-15T11:00:00Z"
+
 
 @pytest.mark.parametrize(("cell", "formats"), [("01/02/2020", ["%d/%m/%Y", "%m/%d/%Y"]), ("18444", ["raw", "excel"])])
 def test_a_cell_that_two_given_formats_read_differently_is_refused(cell, formats):
@@ -116,3 +122,41 @@ def test_a_cell_that_two_given_formats_read_differently_is_refused(cell, formats
 )
 def test_a_format_for_another_column_does_not_misread_a_cell(kind, cell, formats):
     assert str(stored(kind, cell, date_formats=formats, zone=UTC)).startswith("2020-07-01")
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "mark", "value"),
+    [
+        ("int", "12,000", ",", 12000),
+        ("int", "12.000", ".", 12000),
+        ("int", "-1.500", ".", -1500),
+        ("int", "1 234 567", " ", 1234567),
+        ("double", "1,234.5", ",", 1234.5),
+        ("double", "1.234,5", ".", 1234.5),
+    ],
+)
+def test_the_first_advice_for_grouped_digits_reads_them_as_thousands(kind, cell, mark, value):
+    with pytest.raises(ValueError, match=f": add --thousands '{mark}' for"):
+        stored(kind, cell)
+    assert stored(kind, cell, thousands=mark) == value
+
+
+@pytest.mark.parametrize(("cell", "mark"), [("1,5", ","), ("12,34,567", ","), ("1.5", "."), ("0,123", ",")])
+def test_a_thousands_mark_in_the_wrong_place_is_refused(cell, mark):
+    with pytest.raises(ValueError, match=r"isn't a number$"):
+        stored("double", cell, thousands=mark)
+
+
+def test_each_time_of_day_is_read_without_its_leading_zeros():
+    for minutes in range(0, 24 * 60, 7):
+        hour, minute = divmod(minutes, 60)
+        assert stored(TIME, str(100 * hour + minute), date_formats=["%H%M"]) == f"{hour:02}:{minute:02}:00"
+
+    assert stored(DATE, "1122024", date_formats=["%m%d%Y"]) == "2024-01-12"
+    assert stored(STAMP, "1/2/24 130", date_formats=["%m/%d/%y %H%M"], zone=UTC) == "2024-01-02T01:30:00Z"
+
+
+@pytest.mark.parametrize(("cell", "pattern"), [("2021112", "%Y%m%d"), ("1124", "%m%d%y")])
+def test_a_date_that_lacks_an_inner_zero_is_refused(cell, pattern):
+    with pytest.raises(ValueError, match="too few digits"):
+        stored(DATE, cell, date_formats=[pattern])

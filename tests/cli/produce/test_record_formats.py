@@ -7,6 +7,7 @@ import csv
 import gzip
 import json
 import random
+import shlex
 import tarfile
 import tracemalloc
 from pathlib import Path
@@ -236,8 +237,8 @@ def run(walrus, tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("WALRUS_BOOTSTRAP", walrus.bootstrap_servers)
     monkeypatch.setenv("SCHEMA_REGISTRY_URL", walrus.schema_registry_url)
 
-    def run(line: str, code: int = 0):
-        found = main(line.split())
+    def run(line: str | list[str], code: int = 0):
+        found = main(line.split() if isinstance(line, str) else line)
         said = capsys.readouterr()
         assert found == code, said.err
         return said
@@ -371,7 +372,7 @@ def test_each_cell_that_the_csv_module_writes_comes_back(seed: int) -> None:
 
         dialect = chance.choice(["excel", "excel-tab", "unix"])
         delimiter = chance.choice([csv.get_dialect(dialect).delimiter, ";", "|"])
-        ending = chance.choice(["\r\n", "\n", "\r"])
+        ending = chance.choice(["\r\n", "\n", "\r", "\r\r\n"])
         lines = []  # before Python 3.13, the writer quotes only the line breaks of its own terminator
         writer = csv.writer(SimpleNamespace(write=lines.append), dialect, delimiter=delimiter, lineterminator="\r\n")
         writer.writerows([header, *rows])
@@ -417,6 +418,8 @@ def test_a_table_goes_in_with_no_option_or_with_the_one_that_is_named(run, data,
 def test_an_option_that_is_wrong_or_would_be_ignored_is_refused(run) -> None:
     Path("t.csv").write_text("a\n1\n")
     wrong = ["--encoding hex", "--skip-lines 3-2", "--time-zone ../a", "--date-format %d%d", "--date-format DD.MM"]
+    wrong += ["--columns a,a", "--columns a,", "--rename-column a", "--rename-column a=b --rename-column a=c"]
+    wrong += ["--clock-change before --schema s", "--thousands , --decimal , --schema s"]
     for options in (*wrong, "--decimal ,", "--ragged --format lines"):
         assert options.split()[0] in run(f"produce t -i t.csv {options}", code=2).err
 
@@ -459,3 +462,70 @@ def test_an_index_column_that_the_schema_lacks_is_left_out_only_on_request(run) 
     run(f"{produce} --skip-column column_1")
 
     assert json.loads(run("consume sums").out) == {"n": 7}
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 1000])
+def test_two_crs_before_an_lf_end_one_line(size: int) -> None:
+    data = b"Stock\r\r\nmonth,May\r\r\nid,price\r\r\npen,1\r\r\n"
+    assert [sent.key for sent in parse(data, CSV._replace(header_line=3), size)] == [b"pen"]
+
+
+@pytest.mark.parametrize(
+    ("data", "options", "cause"),
+    [
+        (b"id,colour\r,shop\npen,red\r,north\n", {"key_field": None}, "line 1 ends in CR alone"),
+        (b'"id","price"\n"pen",1,50\n"ink",2,75\n', {}, "decimal commas"),
+        (b"1,5;2,5\n3,5;4,5\n", {"header_line": 0}, "could be ',' or ';'"),
+        (b"a,b\n1,2\n", {"columns": ("id",)}, "1 name, but the table has 2"),
+        (b"a,b\n1,2\n", {"renamed": (("c", "id"),)}, "no column 'c' to rename"),
+        (b"a,id\n1,2\n", {"renamed": (("a", "id"),)}, "2 columns would be named 'id'"),
+    ],
+)
+def test_a_table_whose_cells_could_get_the_wrong_names_is_refused(data, options, cause) -> None:
+    with pytest.raises(BadInput, match=cause):
+        parse(data, CSV._replace(**options))
+
+
+@pytest.mark.parametrize("data", [b'"id","n"\n"1",7,50\n', b'"id","n","x"\n"pen",7,50,1.5\n', b"id,n\r7,50\n"])
+def test_row_names_and_a_last_line_with_another_ending_are_read(data: bytes) -> None:
+    assert [sent.key for sent in parse(data, CSV)] == [b"7"]
+
+
+@pytest.mark.parametrize("name", SCHEMAS)
+def test_the_advice_gives_columns_their_fields(run, name: str) -> None:
+    Path(name).write_text(SCHEMAS[name])
+    run(f"schemas register {name} --subject o")
+    Path("t.csv").write_text("ID,n,Paid?,T ip\na,3,true,0.5\n")
+    code = 0 if name == "o.json" else 1
+
+    advice = run("produce t -i t.csv --schema o", code).err.partition("their fields, add ")[2].partition(".")[0]
+    run(shlex.split(f"produce orders -i t.csv --schema o {advice}"))
+
+    Path("t.csv").write_text("a,3,true,0.5\n")
+    assert "--columns" in run("produce t -i t.csv --schema o --header-line 0", code).err
+    assert not run("produce orders -i t.csv --schema o --header-line 0 --columns id,n,paid,tip").err
+
+    rows = map(json.loads, run("consume orders").out.splitlines())
+    assert list(rows) == [{"id": "a", "n": 3, "paid": True, "tip": 0.5}] * 2
+
+
+@pytest.mark.parametrize(
+    ("options", "note"),
+    [
+        ("--ragged --skip-column pad --skip-column paid", "--skip-column 'pad' had no effect"),
+        ("--skip-lines 3", "--skip-lines 3 had no effect"),
+        ("--schema o --date-format %Y", "--date-format %Y had no effect"),
+        ("--schema o --time-zone UTC", "--time-zone had no effect"),
+        ("--key-field id --key-column n", "--key-field is given 2 times"),
+        ("--quotes --no-quotes --ragged --ragged", "--quotes is given 2 times"),
+        ("-key=a", "-key is read as -k with a value. Did you mean --key?"),
+    ],
+)
+def test_an_option_that_has_no_effect_is_named(run, options: str, note: str) -> None:
+    Path("o.avsc").write_text(SCHEMAS["o.avsc"])
+    run("schemas register o.avsc --subject o")
+    Path("t.csv").write_text("id,n,paid,tip\na,3,true,0.5\n")
+    run("topics create t")
+
+    (line,) = run(f"produce t -i t.csv {options}").err.splitlines()
+    assert note in line

@@ -15,7 +15,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from support.releases.last_release import ROOT, SOURCE_FOLDERS, last_release
+from support.processes.pages import ROOT
+from support.releases.last_release import SOURCE_FOLDERS, last_release
 
 SETTINGS = """
 [run]

@@ -14,7 +14,8 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from support.releases.last_release import ROOT, SOURCE_FOLDERS, last_release
+from support.processes.pages import ROOT
+from support.releases.last_release import SOURCE_FOLDERS, last_release
 
 PUBLIC = "tests/client tests/testing tests/cli"
 

@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -96,10 +97,34 @@ class Command(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
+            if not ctx.resilient_parsing:
+                self._warn_of_slips(ctx, args)
             return super().parse_args(ctx, args)
         except click.UsageError as error:
             error.ctx = error.ctx or ctx  # click omits the context for some errors
             raise
+
+    def _warn_of_slips(self, ctx: click.Context, words: list[str]) -> None:
+        """click takes ``-key`` for ``-k ey``, and the last of a repeated option. Scripts may rely on both."""
+        values, _, given = self.make_parser(ctx).parse_args(list(words))
+
+        for option, count in Counter(given).items():
+            if not isinstance(option, click.Option):
+                continue
+
+            takes_one = option.secondary_opts or not (option.multiple or option.is_flag or option.count)
+            if count > 1 and takes_one:
+                name = next((name for name in option.opts if name.startswith("--")), option.opts[0])
+                tell(f"{ctx.command_path}: {name} is given {count} times, and only the last counts", err=True)
+
+            taken = values.get(option.name or "")
+            for value in taken if isinstance(taken, list) else [taken]:
+                self._warn_of_single_dash(ctx, f"{option.opts[0]}{value}", words)
+
+    def _warn_of_single_dash(self, ctx: click.Context, word: str, words: list[str]) -> None:
+        meant = f"-{word}".partition("=")[0]
+        if word in words and any(meant in option.opts for option in self.params):
+            tell(f"{ctx.command_path}: {meant[1:]} is read as {word[:2]} with a value. Did you mean {meant}?", err=True)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the function. It may be ``async``. SIGTERM and SIGHUP interrupt it as Ctrl-C does."""

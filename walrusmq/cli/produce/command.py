@@ -22,7 +22,8 @@ from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_file
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, format_of
 from walrusmq.cli.produce.record_input import PAUSE_S, RECORDS_PER_STEP, Input
-from walrusmq.cli.produce.topic_fit import TopicFit
+from walrusmq.cli.produce.topic_fit import RetentionWatch, TopicFit
+from walrusmq.cli.records.key_places import KeyPlaces
 from walrusmq.cli.records.record_schemas import json_encoder
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
@@ -174,6 +175,9 @@ async def produce(
     if schema is None and (message is not None or has_registry_options()):
         raise click.UsageError("--message and the registry's options need --schema SUBJECT")
 
+    if repartition and partition is not None:
+        tell("--repartition has no effect beside --partition.", err=True)
+
     warn_of_named_files(values, file, as_json=as_json)
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
@@ -202,7 +206,10 @@ async def produce(
             await target.prepare(0)
             await deliveries.send(number, target.placed(sent))
         if not given:
-            await _send_input(records, syntax, target, deliveries, TopicFit(compression, defaults.key))
+            try:
+                await _send_input(records, syntax, target, deliveries, TopicFit(compression, defaults.key))
+            finally:
+                target.warn()
 
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {counted(deliveries.count, 'record')} to {topic}"
@@ -252,6 +259,7 @@ async def _send_input(
     needed = 0 if is_plain and not syntax.encoding and not source.is_gzip_file() else await source.check(syntax, fit)
 
     reader = RecordReader(syntax, note=lambda text: tell(text, err=True))
+    retention = RetentionWatch(target.admin, syntax.topic)
     records = 0
     while True:
         chunk = await source.read(PAUSE_S)
@@ -267,6 +275,10 @@ async def _send_input(
                 await target.prepare(needed)
                 if not records:
                     await fit.check(target.admin, syntax.topic)
+
+            if sent.timestamp_ms is not None and 0 <= sent.timestamp_ms < retention.safe_from_ms:
+                await retention.check(sent.timestamp_ms)
+
             await deliveries.send(number, target.placed(sent))
             records += 1
             if records % RECORDS_PER_STEP == 0:
@@ -290,6 +302,9 @@ class Target:
         self._is_new = False
         self._is_too_small = False
         self._places_all_by_key = False
+        self._kept_places = KeyPlaces()
+        self._has_own_keys = False
+        self._has_own_headers = False
 
     async def prepare(self, needed: int) -> None:
         """Create the topic if necessary, and handle a dump that uses ``needed`` partitions. Raises Failed.
@@ -339,7 +354,27 @@ class Target:
             partition = self._defaults.partition
         elif self._places_all_by_key or partition >= self._partitions:
             partition = partition % self._partitions if key is None else None  # keyless records keep their order
+        elif key is not None:
+            self._kept_places.add(key, partition)
+
+        self._has_own_keys |= sent.key is not None
+        self._has_own_headers |= bool(sent.headers)
         return InputRecord(key, sent.value, sent.headers or self._defaults.headers, partition, sent.timestamp_ms)
+
+    def warn(self) -> None:
+        """Say what the user may not expect. Call this after the last record, since a new topic grows until then."""
+        if self._has_own_keys and self._defaults.key is not None:
+            tell("--key had no effect on the records that have a key of their own.", err=True)
+        if self._has_own_headers and self._defaults.headers:
+            tell("--header had no effect on the records that have headers of their own.", err=True)
+
+        if not self._kept_places.fit(self._partitions):
+            tell(
+                f"Warning: the records kept their partitions, but among the {self._partitions} of {self._topic}, "
+                "producers put some of their keys elsewhere. To keep each key in one partition, load them into an "
+                "empty topic with --repartition, or into one with as many partitions as their source.",
+                err=True,
+            )
 
     async def _count_partitions(self) -> int:
         """0 if the topic doesn't exist, or is being created."""

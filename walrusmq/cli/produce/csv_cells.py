@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
@@ -36,7 +36,13 @@ _NUMBER = re.compile(r"[-+]?(?:[0-9]{1,1000}+\.?[0-9]{0,1000}+|\.[0-9]{1,1000}+)
 _WHOLE = re.compile(r"(-?[0-9]{1,20})(?:\.0)?")
 _THOUSANDS = re.compile(r"[-+]?[1-9][0-9]{0,2}\.000")
 #: Spreadsheets, R and pandas save a long number with only its first digits.
-_ROUNDED = re.compile(r"-?[0-9]\.(?:[0-9]{1,5}E\+0?1[1-9]|[0-9]{12,14}[eE]\+0?1[5-9]|[0-9]{15,16}e\+1[6-9])")
+_ROUNDED = re.compile(
+    r"-?[0-9]\.(?:[0-9]{1,5}E\+0?1[1-9]|[0-9]{5}e\+(?:0[6-9]|1[0-9])"
+    r"|[0-9]{12,14}[eE]\+0?1[5-9]|[0-9]{15,16}e\+1[6-9])"
+)
+_GROUPED = re.compile(r"[-+]?[1-9][0-9]{0,2}([,.' ])[0-9]{3}(?:\1[0-9]{3}){0,30}(?:(?!\1)[.,][0-9]{1,100})?")
+_DIGITS = re.compile(r"[0-9]+")
+_NUMERIC_PARTS = re.compile(r"(?:%[YymdjHIMSf]|[0-9])+")
 _BASIC_DATE = re.compile(r"[12][0-9]{3}(?:0[1-9]|1[0-2])[0-3][0-9](?:[0-9]{4}|[0-9]{6})?")
 _YEAR_FIRST = re.compile(r"\A([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})(?=\Z|[ T])")
 _ISO_START = re.compile(r"[0-9]{4}-?[0-9W]{2,3}-?[0-9]{1,2}(?:\Z|[ T])")
@@ -50,12 +56,36 @@ class CellReader:
     """Turns rows into the JSON that a schema takes. ``decimal`` is None unless the user has named the mark."""
 
     def __init__(
-        self, forms: Mapping[str, FieldForm], *, decimal: str | None, date_formats: Sequence[str], zone: tzinfo | None
+        self,
+        forms: Mapping[str, FieldForm],
+        *,
+        decimal: str | None,
+        date_formats: Sequence[str],
+        zone: tzinfo | None,
+        thousands: str | None = None,
+        clock_change: str | None = None,
     ) -> None:
         self._forms = forms
         self._decimal = decimal
         self._date_formats = date_formats
         self._zone = zone
+        self._thousands = thousands
+        self._clock_change = clock_change
+
+        self._used_formats = {RAW}
+        self._has_used_zone = False
+        self._rounded = ""
+        """A cell that was let through only because a decimal comma was named."""
+
+    def closing_notes(self) -> Iterator[str]:
+        """What the user should know after the last row."""
+        for pattern in self._date_formats:
+            if pattern not in self._used_formats:
+                yield f"--date-format {pattern} had no effect: no cell of a date or time has that form."
+        if self._zone is not None and not self._has_used_zone:
+            yield "--time-zone had no effect: it is for cells without a zone, in a field that needs one."
+        if self._rounded:
+            yield f"Whole numbers such as {self._rounded} look rounded by a spreadsheet, and are sent as they are."
 
     def read(self, row: Mapping[str, str]) -> dict[str, object]:
         """Raises ValueError, which names the column."""
@@ -82,6 +112,8 @@ class CellReader:
         if FieldKind.FLOAT in kinds and word in NOT_FINITE:
             return NOT_FINITE[word]
         if word in MISSING and form.is_nullable:
+            if symbol := next((symbol for symbol in form.symbols if symbol.lower() == word), None):
+                raise ValueError(f"could be null or {symbol}: leave the cell empty, or write {symbol}")
             return None
 
         if kinds & NUMBERS and (number := self._number(text, kinds)) is not None:
@@ -95,13 +127,29 @@ class CellReader:
             raise ValueError("is a missing value, but the field can't be null")
         if kinds & MOMENTS:
             return self._moment(text, form)
-        if kinds & NUMBERS and self._decimal is None and _NUMBER.fullmatch(text.replace(",", ".")):
-            raise ValueError("has a comma: if that is the decimal mark, add --decimal ','")
-        raise ValueError("isn't a number" if kinds & NUMBERS else "is neither true nor false")
+        raise ValueError(f"isn't a number{self._advise(text)}" if kinds & NUMBERS else "is neither true nor false")
+
+    def _advise(self, text: str) -> str:
+        """Each option that reads a number, with what it would make of it."""
+        ways = []
+        if self._thousands is None and (grouped := _GROUPED.fullmatch(text)) and grouped[1] != self._decimal:
+            ways.append(f"--thousands {grouped[1]!r} for {text.replace(grouped[1], '')}")
+
+        may_be_decimal = self._decimal is None and self._thousands != "," and "," in text
+        if may_be_decimal and _NUMBER.fullmatch(plain := self._without_thousands(text).replace(",", ".")):
+            ways.append(f"--decimal ',' for {float(plain)}")
+        return f": add {', or '.join(ways)}" if ways else ""
+
+    def _without_thousands(self, text: str) -> str:
+        if self._thousands and (grouped := _GROUPED.fullmatch(text)) and grouped[1] == self._thousands:
+            return text.replace(self._thousands, "")
+        return text
 
     def _number(self, text: str, kinds: FieldKind) -> object:
         """None if the text isn't a number."""
-        if self._decimal == ",":
+        text = self._without_thousands(text)
+        has_comma = self._decimal == "," or self._thousands == "."
+        if has_comma:
             text = text.translate(str.maketrans(",.", ".,"))
         if not _NUMBER.fullmatch(text):
             return None
@@ -114,10 +162,13 @@ class CellReader:
                 raise ValueError("is too large or too long") from None
 
         if number != number.to_integral_value():
-            raise ValueError("isn't a whole number")
-        if self._decimal is None and _THOUSANDS.fullmatch(text):
-            raise ValueError(f"could be {int(number)} or {int(number) * 1000}: for the first, add --decimal '.'")
-        if self._decimal is None and _ROUNDED.fullmatch(text):
+            raise ValueError(f"isn't a whole number{'' if has_comma else self._advise(text)}")
+        if self._decimal is None and self._thousands is None and _THOUSANDS.fullmatch(text):
+            raise ValueError(f"has two meanings{self._advise(text)}, or --decimal '.' for {int(number)}")
+
+        if has_comma and _ROUNDED.fullmatch(text):
+            self._rounded = text
+        elif self._decimal is None and _ROUNDED.fullmatch(text):
             raise ValueError("looks rounded by a spreadsheet: if it is exact, add --decimal '.'")
         return int(number)
 
@@ -157,6 +208,10 @@ class CellReader:
         for pattern in self._date_formats:
             with suppress(ValueError, OverflowError, OSError):  # another column may have this format
                 fitting[_in_format(text, pattern)] = pattern
+                self._used_formats.add(pattern)
+
+        if not fitting:
+            _refuse_missing_digits(text, self._date_formats)
 
         patterns = list(fitting.values())
         if len(patterns) > 1 and SECONDS in patterns and int(float(text)) not in USUAL_SECONDS:
@@ -174,12 +229,15 @@ class CellReader:
         if self._zone is None:
             raise ValueError("has no time zone: add --time-zone UTC, or a name such as Europe/Paris")
 
-        placed = moment.replace(tzinfo=self._zone)
-        if placed.utcoffset() != placed.replace(fold=1).utcoffset():
+        self._has_used_zone = True
+        before = moment.replace(tzinfo=self._zone)
+        after = before.replace(fold=1)
+        if self._clock_change is None and before.utcoffset() != after.utcoffset():
             raise ValueError(
-                f"is skipped or repeated when the clocks change: give an offset, as in --time-zone {placed:%z}"
+                f"is skipped or repeated when the clocks change: add --clock-change before for {before:%z}, or "
+                f"--clock-change after for {after:%z}. If the table has both, write their offsets into those cells"
             )
-        return placed
+        return after if self._clock_change == "after" else before
 
 
 def _in_format(text: str, pattern: str) -> datetime:
@@ -189,7 +247,33 @@ def _in_format(text: str, pattern: str) -> datetime:
         return datetime.fromtimestamp(float(text), UTC)
     if pattern == EXCEL:
         return EXCEL_EPOCH + timedelta(seconds=round(float(text) * 86_400))
-    return datetime.strptime(text, pattern)
+    return datetime.strptime(_with_leading_zeros(text, pattern), pattern)
+
+
+def _with_leading_zeros(text: str, pattern: str) -> str:
+    """Spreadsheets drop them from a number such as 0130, and strptime would then cut ``%H%M`` after 13."""
+    runs = iter(_NUMERIC_PARTS.findall(pattern))
+
+    def pad(digits: re.Match[str]) -> str:
+        run = next(runs, "")
+        if run.count("%") < 2 or "%f" in run:
+            return digits[0]
+
+        padded = digits[0].zfill(len(EXCEL_EPOCH.strftime(run)))
+        if run.startswith("%Y") and padded != digits[0]:
+            raise ValueError("a year has no leading zero, so another digit is missing")
+        return padded
+
+    return _DIGITS.sub(pad, text)
+
+
+def _refuse_missing_digits(text: str, patterns: Sequence[str]) -> None:
+    for pattern in patterns:
+        try:
+            datetime.strptime(text, pattern)
+        except ValueError:
+            continue
+        raise ValueError(f"has too few digits for {pattern}: write each part with its leading zero")
 
 
 def _is_plainly_raw(digits: str, form: FieldForm) -> bool:

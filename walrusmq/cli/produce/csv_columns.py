@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from typing import NamedTuple
 
+from walrusmq.runtime.text.plurals import counted, first_few
 from walrusmq.runtime.text.saved_text import UnreadableText
 from walrusmq.schemas.json_text import shown
 
@@ -16,10 +19,24 @@ MAX_MADE_UP_NAMES = 100_000
 Row = dict[str, str]
 
 
+class NewNames(NamedTuple):
+    """The names that the user gives: to all columns in their order, and to single ones by their old names."""
+
+    in_order: tuple[str, ...] = ()
+    renamed: tuple[tuple[str, str], ...] = ()
+
+
 class Columns:
     """A column without a name becomes ``column_N``, and a second ``price`` becomes ``price_2``."""
 
-    def __init__(self, header: list[str], note: Callable[[str], None]) -> None:
+    def __init__(self, header: list[str], note: Callable[[str], None], new_names: NewNames) -> None:
+        """Raises UnreadableText if the new names don't fit."""
+        if new_names.in_order and len(new_names.in_order) != len(header):
+            given = counted(len(new_names.in_order), "name")
+            raise UnreadableText(f"--columns has {given}, but the table has {counted(len(header), 'column')}")
+
+        header = list(new_names.in_order) or header
+        self._renamed = dict(new_names.renamed)
         self._note = note
         self._width = len(header)
         self._names: list[str] = []
@@ -28,6 +45,19 @@ class Columns:
         self._made_up = 0
         for name in header:
             self._add(name)
+
+        self._rename()
+
+    def _rename(self) -> None:
+        for old in self._renamed:
+            if old not in self._taken:
+                raise UnreadableText(f"there is no column {shown(old)} to rename, but {_listed(self._names)}")
+
+        self._names = [self._renamed.get(name, name) for name in self._names]
+        self._taken.update(self._names)
+        for name, count in Counter(self._names).items():
+            if count > 1:
+                raise UnreadableText(f"after --rename-column, {count} columns would be named {shown(name)}")
 
     def name_cells(self, cells: list[str]) -> Row:
         """Cells beyond the header get names too, except for empty ones at the end. Raises UnreadableText."""
@@ -55,7 +85,9 @@ class Columns:
         self._taken.add(name)
         self._names.append(name)
 
-        self._report(f"Column {number} {'repeats a' if given else 'has no'} name, so it is sent as {shown(name)}.")
+        if name not in self._renamed:
+            fault = "repeats a" if given else "has no"
+            self._report(f"Column {number} {fault} name, so it is sent as {shown(name)}.")
 
     def _report(self, text: str) -> None:
         self._made_up += 1
@@ -66,3 +98,27 @@ class Columns:
             self._note(text)
         elif self._made_up == MAX_NOTES + 1:
             self._note("More columns are named in the same way.")
+
+
+def advise_on_names(columns: Collection[str], fields: Collection[str]) -> str:
+    """Say how the columns that a schema lacks can reach its other fields. Empty if there is nothing to pair."""
+    unknown = [name for name in columns if name not in fields]
+    unfilled = [name for name in fields if name not in columns]
+    if not unknown or not unfilled:
+        return ""
+
+    by_letters = {_letters_of(name): name for name in unfilled}
+    pairs = [f"{name}={by_letters[_letters_of(name)]}" for name in unknown if _letters_of(name) in by_letters]
+    if pairs and len(by_letters) == len(unfilled):
+        options = " ".join(f"--rename-column {shlex.quote(pair)}" for pair in pairs[:MAX_NOTES])
+        return f"To give columns their fields, add {options}"
+
+    return f"No column fills {_listed(unfilled)}: name all in their order with --columns, or one with --rename-column"
+
+
+def _letters_of(name: str) -> str:
+    return "".join(filter(str.isalnum, name.casefold()))
+
+
+def _listed(names: list[str]) -> str:
+    return first_few([shown(name) for name in names], MAX_NOTES)

@@ -20,6 +20,8 @@ _NUMBER_OR_DATE = re.compile(r"[-+]?\.?[0-9][0-9.,:/ TZ+-]*+(?:[eE][-+]?[0-9]{1,
 _ADDRESS = re.compile(r"[\w.+-]++@[\w-]++\.\S++|https?://\S++")
 _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
 _PERIOD = re.compile(r"(?:1[89]|2[01])[0-9]{2}(?:[-/][0-9]{2}){0,2}")
+_WITH_COMMA = re.compile(r"-?[0-9]++,[0-9]++")
+_WITH_POINT = re.compile(r"-?[0-9]++\.[0-9]++")
 _QUOTED_WORDS = re.compile(r'"[^"]*+"(?: "[^"]*+")++\s*+')
 
 MAX_YEARS_APART = 10
@@ -63,6 +65,9 @@ class Sample:
         self._rows: dict[int, list[Kind]] = {}
         """The cells of each row with text, by the line where it begins."""
         self._texts: dict[int, list[str]] = {}
+        self._lines = dict(lines)
+        self._delimiter = delimiter
+
         reader = csv.reader((text for _, text in lines), delimiter=delimiter, quoting=quoting)
         read = 0
         with suppress(csv.Error):  # reading the file reports it, with its line
@@ -96,6 +101,19 @@ class Sample:
         width = len(self._texts.get(line, [])) + 1
         names = {cells[0] for cells in rows if len(cells) == width}
         return len(names) == len(rows) and self.count_used_columns(line) == width
+
+    def may_have_cut_numbers(self, line: int) -> bool:
+        """Whether a bare decimal comma could have cut a number in each row below. R's row numbers rule that out."""
+        rows = [self._lines[at].strip().split(",") for at in self._texts if at > line]
+        is_numbered = all(cells[0] == f'"{number}"' for number, cells in enumerate(rows, 1))
+        if self._delimiter != "," or is_numbered or self.has_cell_like(_WITH_POINT):
+            return False
+
+        return all(any(_WITH_COMMA.fullmatch(",".join(pair)) for pair in pairwise(cells)) for cells in rows)
+
+    def has_cell_like(self, pattern: re.Pattern[str]) -> bool:
+        """Whether any cell matches in full."""
+        return any(pattern.fullmatch(cell) for cells in self._texts.values() for cell in cells)
 
     def has_series_of_names(self, line: int) -> bool:
         """Whether the numbers in this line name their columns: years or dates in order, or pandas' 0, 1, 2."""
@@ -141,8 +159,14 @@ def find_delimiter(lines: Lines, quoting: Quoting) -> str:
     if lines and quoting != csv.QUOTE_NONE and _QUOTED_WORDS.fullmatch(lines[0][1]):
         return " "  # R's write.table
 
-    shapes = {delimiter: Sample(lines, delimiter, quoting).shape for delimiter in DELIMITERS}
+    samples = {delimiter: Sample(lines, delimiter, quoting) for delimiter in DELIMITERS}
+    shapes = {delimiter: sample.shape for delimiter, sample in samples.items()}
     best, *others = (delimiter for delimiter in DELIMITERS if shapes[delimiter] == max(shapes.values()))
+
+    if best == ",":  # decimal commas make more cells than the true delimiter
+        rivals = (other for other in DELIMITERS if other != best and shapes[other][0] == shapes[best][0])
+        others += [other for other in rivals if samples[other].has_cell_like(_WITH_COMMA)]
+
     if others and shapes[best][0]:
         raise UnreadableText(f"the delimiter could be {best!r} or {others[0]!r}: add --delimiter")
     return best

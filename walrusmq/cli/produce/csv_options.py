@@ -13,7 +13,7 @@ import click
 from walrusmq.cli.consume.record_lines import unescaped
 
 #: These options need a schema.
-FOR_CELLS = ("decimal", "date_formats", "zone")
+FOR_CELLS = ("decimal", "thousands", "date_formats", "zone", "clock_change")
 
 
 def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
@@ -32,6 +32,23 @@ def _lines(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tup
         last = int(parts[3] or sys.maxsize) if parts[2] else int(parts[1])
         spans.append(range(int(parts[1]), last + 1))
     return tuple(spans)
+
+
+def _columns(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, ...]:
+    names = () if text is None else tuple(name.strip() for name in text.split(","))
+    if "" in names or len(set(names)) < len(names):
+        raise click.BadParameter("each column needs a name of its own, as in id,price")
+    return names
+
+
+def _renamed(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    renamed: dict[str, str] = {}
+    for text in texts:
+        old, _equals, new = map(str.strip, text.rpartition("="))
+        if not old or not new or old in renamed:
+            raise click.BadParameter("it must look like 'Unit Price=unit_price', once for each column")
+        renamed[old] = new
+    return tuple(renamed.items())
 
 
 def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ...]) -> tuple[str, ...]:
@@ -69,10 +86,17 @@ _OPTIONS = (
     click.option(
         "--skip-lines", "skipped_lines", multiple=True, callback=_lines, metavar="LINES", help="For CSV: such as 2,90-."
     ),
+    click.option("--columns", callback=_columns, metavar="NAME,...", help="For CSV: new names for all columns."),
+    click.option(
+        "--rename-column", "renamed", multiple=True, callback=_renamed, metavar="OLD=NEW", help="For CSV: rename one."
+    ),
     click.option("--skip-column", "skipped_columns", multiple=True, metavar="NAME", help="For CSV: leave it out."),
     click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells."),
     click.option("--ragged", "is_ragged", is_flag=True, default=None, help="For CSV: rows may differ in length."),
     click.option("--decimal", type=click.Choice((".", ",")), help="For CSV with --schema: the decimal mark."),
+    click.option(
+        "--thousands", type=click.Choice(",.' "), metavar="MARK", help="For CSV with --schema: such as , in 12,000."
+    ),
     click.option(
         "--date-format",
         "date_formats",
@@ -82,6 +106,11 @@ _OPTIONS = (
         help="For CSV with --schema: such as %d/%m/%Y, %s (seconds), excel or raw (the field's unit).",
     ),
     click.option("--time-zone", "zone", callback=_zone, metavar="ZONE", help="For CSV with --schema: such as UTC."),
+    click.option(
+        "--clock-change",
+        type=click.Choice(("before", "after")),
+        help="For --time-zone: which offset the skipped or repeated hour has.",
+    ),
 )
 
 
@@ -101,3 +130,8 @@ def refuse_unused(given: dict[str, Any], *, is_csv: bool, has_schema: bool) -> N
             raise click.UsageError(f"{option.opts[0]} needs --format csv")
         if option.name in FOR_CELLS and not has_schema:
             raise click.UsageError(f"{option.opts[0]} needs --schema: without one, cells stay text")
+
+    if given["clock_change"] and given["zone"] is None:
+        raise click.UsageError("--clock-change needs --time-zone")
+    if given["thousands"] and given["thousands"] == given["decimal"]:
+        raise click.UsageError("--thousands and --decimal need different marks")

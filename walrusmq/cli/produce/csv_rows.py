@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import NoReturn
 
-from walrusmq.cli.produce.csv_columns import Columns, Row
+from walrusmq.cli.produce.csv_columns import Columns, NewNames, Row
 from walrusmq.cli.produce.csv_layout import (
     DELIMITERS,
     Footers,
@@ -52,6 +52,7 @@ class CsvReader:
         *,
         has_quotes: bool | None,
         is_ragged: bool,
+        new_names: NewNames,
     ) -> None:
         self.line = 0
         """Where the latest row begins."""
@@ -60,6 +61,7 @@ class CsvReader:
         self._note = note
         self._has_quotes = has_quotes
         self._is_ragged = is_ragged
+        self._new_names = new_names
         self._quoting: Quoting = csv.QUOTE_NONE if has_quotes is False else csv.QUOTE_MINIMAL
 
         self._sample: list[tuple[int, str]] | None = []
@@ -67,6 +69,8 @@ class CsvReader:
         self._sampled_characters = 0
         self._begun: list[str] = []
         self._begun_characters = 0
+        self._endings: dict[str, int] = {}
+        """The last character of the rows so far, and the first line with each."""
 
         self._start = Sample([], ",", self._quoting)
         self._follows_gap = False
@@ -76,7 +80,7 @@ class CsvReader:
 
         self._names: list[str] = []
         """The header as the file has it."""
-        self._columns = Columns([], note)
+        self._columns = Columns([], note, NewNames())
         self._max_width = 0
         """The header's width with the empty cells at its end."""
         self._names_line = 0
@@ -148,6 +152,8 @@ class CsvReader:
             return
 
         has_text = any(map(str.strip, cells))
+        if has_text:
+            self._check_ending(number, line)
         if has_text and not self._names and self._header_line == 0:
             self._name_columns([""] * len(cells), len(cells))
 
@@ -163,6 +169,13 @@ class CsvReader:
             self._note(f"Line {self.line} has only empty cells. Such rows aren't sent.")
         self._follows_gap = not has_text
 
+    def _check_ending(self, number: int, line: str) -> None:
+        """Among rows that end in LF, a CR is probably inside a row. Only the last row may end in its own way."""
+        if len(self._endings) > 1:
+            stray = self._endings["\r"]
+            raise UnreadableText(f"line {stray} ends in CR alone, unlike others, so a row may be cut: remove that CR")
+        self._endings.setdefault(line[-1], number)
+
     def _check_width(self, cells: list[str]) -> None:
         width = len(self._names)
         if self._is_ragged or (len(cells) >= width and not any(map(str.strip, cells[self._max_width :]))):
@@ -172,6 +185,8 @@ class CsvReader:
         if not self._has_rows and self._header_line is None:
             below = self._start.find_names_below(self._names_line) or self.line
             advice = f"if line {self._names_line} is a title, add --header-line {below}. Otherwise {advice}"
+            if len(cells) > width and self._start.may_have_cut_numbers(self._names_line):
+                advice = f"if numbers have decimal commas, put them in quotes. Or {advice}"
             if self._start.may_have_row_names(self._names_line):
                 advice += f". If each row begins with its own name, add --header-line {self._names_line}"
         if self._may_lack_quotes:
@@ -292,7 +307,8 @@ class CsvReader:
         if self._header_line is None:
             self._check_is_header(names)
 
-        is_surely_header = self._header_line or (is_quoted and not self._start.find_names_below(self.line))
+        has_other_reading = self._start.find_names_below(self.line) or self._start.may_have_cut_numbers(self.line)
+        is_surely_header = self._header_line or (is_quoted and not has_other_reading)
         if is_surely_header and not self._is_ragged and self._start.may_have_row_names(self.line):
             names.insert(0, "")
 
@@ -302,7 +318,7 @@ class CsvReader:
 
     def _name_columns(self, names: list[str], max_width: int) -> None:
         self._names = names
-        self._columns = Columns(names, self._note)
+        self._columns = Columns(names, self._note, self._new_names)
         self._max_width = max_width
         self._names_line = self.line
 
@@ -331,7 +347,8 @@ class CsvReader:
         is_label = names[0].endswith(":") and not names[-1].endswith(":")
         is_mostly_blank = 2 * names.count("") > len(names)
         if is_label or is_mostly_blank or (below and (datum or "" in names)):
-            raise UnreadableText(f"{place} looks like a title: add --header-line {below or 'N'}. {anyway}")
+            advice = f"add --header-line {below}" if below else "name the header's line with --header-line"
+            raise UnreadableText(f"{place} looks like a title: {advice}. {anyway}")
 
         if datum and not self._start.has_series_of_names(self.line):
             advice = "add --header-line 0 if there is no header"

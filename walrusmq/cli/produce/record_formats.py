@@ -60,6 +60,10 @@ class Syntax(NamedTuple):
     decimal: str | None = None
     date_formats: tuple[str, ...] = ()
     zone: tzinfo | None = None
+    thousands: str | None = None
+    clock_change: str | None = None
+    columns: tuple[str, ...] = ()
+    renamed: tuple[tuple[str, str], ...] = ()
 
 
 def format_of(path: str) -> str:
@@ -84,10 +88,11 @@ class RecordReader:
         self._values: JsonSplitter | None = None
         self._table: CsvReader | None = None
         self._cells: CellReader | None = None
+        self._unseen_columns = set(syntax.skipped_columns)
         if self._dump is None and syntax.format in ("json", "jsonl"):
             self._values = JsonSplitter(opens_array=syntax.format == "json" or not syntax.is_chosen)
         elif self._dump is None and syntax.format == "csv":
-            from walrusmq.cli.produce import csv_cells, csv_rows
+            from walrusmq.cli.produce import csv_cells, csv_columns, csv_rows
 
             self._table = csv_rows.CsvReader(
                 syntax.delimiter,
@@ -95,10 +100,16 @@ class RecordReader:
                 note,
                 has_quotes=syntax.has_quotes,
                 is_ragged=bool(syntax.is_ragged),
+                new_names=csv_columns.NewNames(syntax.columns, syntax.renamed),
             )
             if syntax.field_forms is not None:
                 self._cells = csv_cells.CellReader(
-                    syntax.field_forms, decimal=syntax.decimal, date_formats=syntax.date_formats, zone=syntax.zone
+                    syntax.field_forms,
+                    decimal=syntax.decimal,
+                    date_formats=syntax.date_formats,
+                    zone=syntax.zone,
+                    thousands=syntax.thousands,
+                    clock_change=syntax.clock_change,
                 )
 
     @property
@@ -135,6 +146,7 @@ class RecordReader:
         elif self._table is not None:
             for row in self._rows(self._table, data, is_last=is_last):
                 self._first_line = self._table.line
+                self._items += 1
                 yield self._first_line, self._from_row(row)
         else:
             yield from self._parse_lines(data, is_last=is_last)
@@ -154,6 +166,17 @@ class RecordReader:
                 yield from table.parse(number, line)
         if is_last:
             yield from table.finish()
+            for text in self._closing_notes():
+                self._note(text)
+
+    def _closing_notes(self) -> Iterator[str]:
+        for name in sorted(self._unseen_columns):
+            yield f"--skip-column {name!r} had no effect: no row has that column."
+        for span in self._syntax.skipped_lines:
+            if span.start > self._lines.count:
+                yield f"--skip-lines {span.start} had no effect: the input ends in line {self._lines.count}."
+        if self._cells is not None:
+            yield from self._cells.closing_notes()
 
     def _parse_lines(self, data: bytes, *, is_last: bool) -> Iterator[Numbered]:
         lines = self._lines
@@ -223,6 +246,7 @@ class RecordReader:
             if name not in row and not self._syntax.is_ragged:
                 raise BadRecord(f"has no column {name!r} to skip")
         if self._syntax.skipped_columns:
+            self._unseen_columns.difference_update(row)
             row = {name: cell for name, cell in row.items() if name not in self._syntax.skipped_columns}
 
         try:
@@ -231,14 +255,24 @@ class RecordReader:
             raise BadRecord(f"doesn't fit the schema: {error}") from None
 
         try:
-            return InputRecord(key, self._encoded(value.encode()))
+            sent = InputRecord(key, self._encoded(value.encode()))
         except BadRecord as error:
             unknown = next((name for name in row if name not in (self._syntax.field_forms or row)), None)
             if unknown is None:
                 raise
-            raise BadRecord(
-                f"{str(error).rstrip('.')}. To leave a column out, add --skip-column {unknown[:80]!r}"
-            ) from None
+
+            skipping = f"To leave a column out, add --skip-column {unknown[:80]!r}"
+            sentences = (str(error).rstrip("."), self._advise_on_names(row), skipping)
+            raise BadRecord(". ".join(filter(None, sentences))) from None
+
+        if self._items == 1 and (advice := self._advise_on_names(row)):  # a JSON Schema may allow any further field
+            self._note(f"Some columns aren't in the schema, and are sent as text. {advice}.")
+        return sent
+
+    def _advise_on_names(self, row: Row) -> str:
+        from walrusmq.cli.produce.csv_columns import advise_on_names
+
+        return advise_on_names(row, self._syntax.field_forms or ())
 
     def _key_in(self, fields: Mapping[str, str], kind: str) -> str:
         name = self._syntax.key_field or ""

@@ -1,11 +1,17 @@
-"""Checks a file's records against the topic's settings, so that a file which it would refuse halfway isn't begun."""
+"""Checks records against the topic's settings: whether it would refuse a file halfway, or delete them soon."""
 
 from __future__ import annotations
 
+import asyncio
+import math
+import time
 from typing import TYPE_CHECKING
 
+from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
+from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin
@@ -19,6 +25,11 @@ RECORD_OVERHEAD_BYTES = 84
 """The most that a batch of one record takes besides its key, value and headers."""
 HEADER_OVERHEAD_BYTES = 10
 """The most that the lengths of a header's name and value take."""
+USUAL_RETENTION_MS = 7 * 86_400_000
+NEARLY_OVER = 0.9
+"""A record that has used up this part of its retention gets a warning."""
+CONFIG_ATTEMPTS = 10
+CONFIG_RETRY_S = 0.1
 
 
 class TopicFit:
@@ -62,16 +73,9 @@ class TopicFit:
         if not self._batch_bytes and not self._keyless_place:
             return
 
-        from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
-        from walrusmq.client import BrokerError
+        from walrusmq.cli.topics.setting_effects import is_compacted
 
-        try:
-            configs = await readable_configs(admin, topic)
-        except BrokerError as error:
-            if not error.is_retriable:  # a node may not know a new topic yet
-                raise
-            return
-
+        configs = await _configs_of(admin, topic)
         if self._keyless_place and is_compacted(configs):
             raise BadInput(f"{self._keyless_place} has no key, but {topic} is compacted, so each record needs one")
 
@@ -80,3 +84,53 @@ class TopicFit:
             raise BadInput(
                 f"{self._largest_place} takes {self._batch_bytes:,} bytes, but {LIMIT} of {topic} is {int(limit):,}"
             )
+
+
+class RetentionWatch:
+    """Warns once if records keep timestamps that the topic's retention is about to pass."""
+
+    def __init__(self, admin: Admin, topic: str) -> None:
+        self.safe_from_ms = math.inf
+        """A record from this time on needs no `check`."""
+        self._admin = admin
+        self._topic = topic
+
+    async def check(self, timestamp_ms: int) -> None:
+        """Compare a record with the topic's retention."""
+        from walrusmq.cli.topics.setting_effects import RETENTION_MS, retention_limit
+
+        configs = await _configs_of(self._admin, self._topic)
+        retention_ms = retention_limit(configs, RETENTION_MS) if configs else USUAL_RETENTION_MS
+        if configs.get("message.timestamp.type") == "LogAppendTime":
+            retention_ms = math.inf
+
+        now_ms = time.time() * 1000
+        self.safe_from_ms = now_ms - NEARLY_OVER * retention_ms
+        if timestamp_ms >= self.safe_from_ms:
+            return
+
+        self.safe_from_ms = -math.inf
+        age = duration_text((now_ms - timestamp_ms) / 1000)
+        fate = f"is {duration_text(retention_ms / 1000)}, so it will" if configs else "can't be read, and it may"
+        keep = command("topics alter", self._topic, "--config", f"{RETENTION_MS}=-1")
+        tell(
+            f"Warning: a record is {age} old. The retention of {self._topic} {fate} soon delete such records. "
+            f"To keep them, run {keep} at once. --content-only sends records with new timestamps.",
+            err=True,
+        )
+
+
+async def _configs_of(admin: Admin, topic: str) -> dict[str, str]:
+    """Empty if they can't be read."""
+    from walrusmq.cli.topics.setting_effects import readable_configs
+    from walrusmq.client import BrokerError
+
+    for _ in range(CONFIG_ATTEMPTS):
+        try:
+            return await readable_configs(admin, topic)
+        except BrokerError as error:
+            if not error.is_retriable:  # a node may not know a new topic yet
+                raise
+        await asyncio.sleep(CONFIG_RETRY_S)
+
+    return {}

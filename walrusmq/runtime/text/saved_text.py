@@ -44,7 +44,7 @@ class LineSplitter:
     if they aren't UTF-8. Blank lines are kept. Run each generator to its end.
 
     ``encoding`` is for text without a byte order mark. With ``keeps_ends``, lines keep their endings, and a CR alone
-    ends a line too.
+    ends a line too. CR CR LF is one ending: Python's csv module often writes that on Windows.
     """
 
     def __init__(
@@ -111,11 +111,19 @@ class LineSplitter:
             yield self._line(b"")
 
     def _cut_after_ends(self, data: bytes) -> list[bytes]:
-        """The last piece is unfinished. It may end in a CR, since the next chunk may begin with its LF."""
-        if self._begun.endswith(b"\r"):
+        """The last piece is unfinished. It may end in two CRs, since the next chunk may begin with their LF."""
+        while self._begun.endswith(b"\r"):
             data = bytes([self._begun.pop()]) + data
 
-        pieces = data.splitlines(keepends=True)
+        pieces: list[bytes] = []
+        for piece in data.splitlines(keepends=True):
+            if piece == b"\r\n" and pieces and pieces[-1].endswith(b"\r"):
+                pieces[-1] += piece
+            else:
+                pieces.append(piece)
+
+        if data.endswith(b"\r\r"):
+            pieces[-2:] = [b"".join(pieces[-2:])]
         return [*pieces, b""] if not data or data.endswith(b"\n") else pieces
 
     def _line(self, end: bytes) -> bytes:

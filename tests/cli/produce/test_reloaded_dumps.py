@@ -1,0 +1,63 @@
+"""``produce`` says if a dump's records won't stay, or won't lie beside their keys' next ones."""
+
+import json
+import shlex
+import time
+
+import pytest
+from confluent_kafka import Producer
+
+from walrusmq.cli import main
+
+
+@pytest.fixture
+def load(walrus, tmp_path, capsys):
+    def load(topic, rows, *options):
+        dump = tmp_path / "dump.jsonl"
+        dump.write_text("".join(json.dumps({"value": "v", **row}) + "\n" for row in rows))
+        assert main(["produce", topic, "--json", "-i", str(dump), "-b", walrus.bootstrap_servers, *options]) == 0
+        return capsys.readouterr().err
+
+    return load
+
+
+def aged(*days):
+    return [{"timestamp": int(time.time() - each * 86_400) * 1000, "key": "k"} for each in days]
+
+
+def test_old_records_get_one_warning_whose_advice_keeps_them(walrus, load):
+    walrus.create_topic("t", retention_ms=10 * 86_400_000)
+    assert load("t", aged(0, 8.9)) == load("t", aged(30), "--content-only") == ""
+
+    (warning,) = load("t", aged(0, 9.1, 30)).splitlines()
+    assert "a record is 9d" in warning
+
+    assert main(shlex.split(warning.split("`")[1])[1:]) == 0
+    assert load("t", aged(30)) == ""
+
+
+@pytest.mark.parametrize("configs", [{"cleanup_policy": "compact"}, {"message_timestamp_type": "LogAppendTime"}])
+def test_a_topic_that_keeps_old_records_causes_no_warning(walrus, load, configs):
+    walrus.create_topic("t", retention_ms=86_400_000, **configs)
+    assert load("t", aged(30)) == ""
+
+
+@pytest.mark.parametrize("partitioner", ["murmur2_random", "consistent_random", "fnv1a_random"])
+def test_keys_that_meet_another_number_of_partitions_get_a_warning(walrus, load, partitioner):
+    walrus.create_topic("source", partitions=3)
+    walrus.create_topic("larger", partitions=6)
+    producer = Producer({"bootstrap.servers": walrus.bootstrap_servers, "partitioner": partitioner})
+    for number in range(60):
+        producer.produce("source", "v", f"user-{number}")
+    producer.flush()
+    rows = [{"key": record.key.decode(), "partition": record.partition} for record in walrus.records("source")]
+
+    assert "--repartition" not in load("same", rows) + load("larger", rows, "--repartition")
+    assert "--repartition" in load("larger", rows)
+    assert "--repartition" in load("filtered", [row for row in rows if row["partition"] < 2])
+
+
+def test_an_option_that_the_dump_overrules_is_named(load):
+    options = ("--key", "k", "--header", "a=b")
+    assert "no effect" not in load("t", [{}], *options)
+    assert load("t", [{"key": "own", "headers": {"c": "d"}}], *options).count("had no effect") == 2
