@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.errors import CorruptMessage, KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.work.background import import_in_thread
 from walrusmq.runtime.work.tasks import Tasks
@@ -176,6 +176,11 @@ class Cleaner:
             self._rounds = CompactionRounds(self._parts, self._changes(), self._store)
         return self._rounds
 
+    def _is_due_to_stop(self, error: Exception) -> bool:
+        """Whether the cluster has refused a step while a node is stopping or down, as in any restart."""
+        is_refusal = isinstance(error, KafkaError) and not isinstance(error, KafkaStorageError | CorruptMessage)
+        return is_refusal and any(node.is_stopping or not node.is_live for node in self._image.nodes.values())
+
     @contextmanager
     def _retrying(self, partition: Partition, failed: set[Partition]) -> Iterator[None]:
         """If the block fails, log that, add the partition to ``failed``, and try it again after a pause."""
@@ -188,7 +193,8 @@ class Cleaner:
 
             self._parts.metrics.compaction_failures += 1
             pause_s = self._retries.retry(partition)
-            logger.error(
+            logger.log(
+                logging.INFO if self._is_due_to_stop(error) else logging.ERROR,
                 "%s can't be compacted, retrying in %d s: %s",
                 partition,
                 pause_s,

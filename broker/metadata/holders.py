@@ -72,6 +72,11 @@ def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
     return sorted(members, key=lacking)[:fewest_holders]
 
 
+def has_unreadable_segment(image: ClusterImage, partition: PartitionImage) -> bool:
+    """Whether some of the partition's sealed records are only on nodes that are down."""
+    return any(not any(map(image.is_live, holders)) for holders in partition.summary.holder_sets)
+
+
 def is_gathered(config: LogConfig) -> bool:
     """Whether a partition's leader needs all segments on its own disk, for compaction or for a coordinator."""
     return config.compaction is not None or config.is_reserved

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.handlers.context import Services
@@ -32,6 +32,7 @@ PAUSE_FACTOR = 10
 """The pause between two checks is at least this many times the duration of a check, which grows with the cluster."""
 NO_PROGRESS_TIMEOUT_S = 120.0
 """After ``replica.rejoin.ms`` plus this time without progress, the node reports ready although it lacks replicas."""
+OUTAGE_CHECK_S = 1.0
 CHECKING = "checking its copies of segments"
 
 
@@ -43,6 +44,18 @@ class MissingReplicas:
     sealed_segments: int = 0
     size_bytes: int = 0
     """The total size of the missing sealed segments."""
+    offline_partitions: int = 0
+    awaited: set[int] = field(default_factory=set)
+    """The nodes that are down, and without which those partitions have no leader."""
+
+    def describe_outage(self) -> str:
+        """Say which nodes must start. Empty if no partition waits for one."""
+        if not self.awaited:
+            return ""
+
+        names = " and ".join(f"node {node_id}" for node_id in sorted(self.awaited))
+        partitions = counted(self.offline_partitions, "partition")
+        return f"the cluster waits for {names}, which may have the newest records of {partitions} without a leader"
 
 
 def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[MissingReplicas]:
@@ -55,6 +68,9 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
         for index, partition in enumerate(topic.partitions):
             yield
             opened = replicas.of_open(partition, config)
+            if opened.awaited and not opened.has_leader:
+                lacking.offline_partitions += 1
+                lacking.awaited.update(opened.awaited)
             if opened.awaited or opened.replicas == 1:
                 continue
 
@@ -128,6 +144,8 @@ class CatchingUp:
         """What the node still waits for, as lines for /readyz. Empty once the node has caught up."""
         self.has_given_up = False
         """Whether the node counts as ready, although it still waits."""
+        self.outage = ""
+        """Which nodes the partitions have waited for since this node's start. The node is ready all the same."""
 
     def start(self) -> None:
         """Call this just before the node serves. A one-node cluster has nothing to wait for."""
@@ -141,6 +159,21 @@ class CatchingUp:
         await self._tasks.end()
 
     async def _watch(self) -> None:
+        await self._wait_for_replicas()
+
+        node = self._node
+        while True:
+            lacking = await node.slicer.run(lacking_on(node.me.node_id, node.image, node.led.log_config))
+            outage = lacking.describe_outage()
+            if outage and not self.outage:
+                logger.warning("%s", outage)
+
+            self.outage = outage
+            if not outage:
+                return
+            await asyncio.sleep(OUTAGE_CHECK_S)
+
+    async def _wait_for_replicas(self) -> None:
         node = self._node
         clock = self._node.awake
         progress_s = clock.monotonic()

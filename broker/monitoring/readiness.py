@@ -139,6 +139,8 @@ class Readiness:
         lines += [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
         if is_full:  # the node may be ready all the same: other nodes take over the replicated partitions
             lines.append("warning: No space left on the disk. Make room, and the node takes segments again")
+        if self._catching_up.outage:
+            lines.append(f"warning: {self._catching_up.outage}")
         if self._catching_up.has_given_up:
             lines += [f"warning: it is still {line}" for line in self._catching_up.waits_for]
         return lines + [f"warning: {line}" for line in self.store_problems()]

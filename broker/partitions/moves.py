@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from walrusmq.broker.metadata.image_parts import RolledOver
+from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import EPOCH_RAISING_REASONS
+
+RACK_READER_S = 1800.0
+"""How long a silent consumer may still rely on its follower. See `Moves.may_strand_readers`."""
 
 
 class Moves:
@@ -13,7 +19,7 @@ class Moves:
     It is kept in memory only. Forgetting is safe: the client then gets the error that it would get from Kafka.
     """
 
-    __slots__ = ("_intact_since", "_led", "has_rack_readers", "is_redirecting")
+    __slots__ = ("_intact_since", "_led", "_rack_reader_s", "is_redirecting")
 
     def __init__(self) -> None:
         self._led: dict[bytes, set[int]] = {}
@@ -21,8 +27,11 @@ class Moves:
         """By partition: the leader epoch since which no failover or recovery can have truncated the log."""
         self.is_redirecting = False
         """Whether this node is about to stop, so that clients must find the leaders."""
-        self.has_rack_readers = False
-        """Whether this node has learned of a consumer that reads from a follower."""
+        self._rack_reader_s = -inf
+
+    def note_rack_reader(self) -> None:
+        """Record that a consumer reads from a follower now."""
+        self._rack_reader_s = perf_counter()
 
     def rolled_over(self, topic_id: bytes, index: int, reason: int, rolled: RolledOver) -> None:
         """Record that a partition has opened a new segment, on any node."""
@@ -51,7 +60,7 @@ class Moves:
         franz-go waits half an hour for a preferred replica that has died, unless the leader or its epoch changes.
         Internal topics are left out, because a coordinator loads its state again in a new epoch.
         """
-        return self.has_rack_readers and not config.is_reserved
+        return perf_counter() - self._rack_reader_s < RACK_READER_S and not config.is_reserved
 
     def begin_redirecting(self) -> None:
         """Stop forwarding for moved partitions, so that clients find the new leaders before this node shuts down."""

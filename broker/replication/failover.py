@@ -43,8 +43,10 @@ from walrusmq.broker.replication.failover_end import (
     End,
     Members,
     closers,
+    dropped_to_ask,
     has_acknowledged,
     has_witness,
+    longest_end,
     members_of,
     safe_end,
     why_waiting,
@@ -289,6 +291,11 @@ class Failover:
         if end is None:
             raise ReplicaNotAvailable(why_waiting(members, sizes, unable))
 
+        dropped_sizes = await self._describe_dropped(question, members, sizes, end)
+        end = longest_end(end, dropped_sizes)
+        do_all_agree = len(sizes) == len(members.all) and set(sizes.values()) == {end.size_bytes}
+        sizes |= dropped_sizes
+
         # 3. Complete this node's replica.
         follower, cant_seal = await self._complete_own_replica(question, end, members, sizes, needed)
         lenders = [node_id for node_id in sizes if node_id != me]
@@ -314,7 +321,6 @@ class Failover:
         await self._seal_or_discard(seal, follower.log, cant_seal)
 
         name = f"{topic.name}-{index}"
-        do_all_agree = len(sizes) == len(members.all) and len(set(sizes.values())) == 1
         if end.may_lack_records and self._is_copy() and do_all_agree:
             self._report_copies(name, next_first_offset)
         else:
@@ -441,6 +447,19 @@ class Failover:
                 "and `walrusmq node recover --moved` before each node's start would have kept the offsets"
             )
         logger.info("%s continues after a gap, at offset %d", name, next_first_offset)
+
+    async def _describe_dropped(
+        self, question: Question, members: Members, answered: dict[int, int], end: End
+    ) -> dict[int, int]:
+        """The sizes of the dropped followers' replicas, where they matter. Raises ReplicaNotAvailable."""
+        asked = list(dropped_to_ask(members, answered, end))
+        sizes, unable = await self._describe(question, members, asked)
+        if silent := set(asked) - sizes.keys() - unable:
+            raise ReplicaNotAvailable(
+                f"its replicas may have lost records, so it waits for the earlier replica on node {min(silent)}. "
+                "That node is up, and hasn't answered yet"
+            )
+        return sizes
 
     async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
         """The size of each member's replica, and the members that can't read theirs."""

@@ -14,6 +14,9 @@ answer is worth depends on where it comes from:
 
 Without a witness, every live member is waited for. If the answers still aren't enough, the partition stays without a
 leader, unless an unclean election is allowed.
+
+A follower that the segment has *dropped* has only a prefix, so its answer never makes the others enough. But if all
+that answer know of a loss, its replica may be the longest. A live one is then asked too, and a dead one never awaited.
 """
 
 from __future__ import annotations
@@ -44,10 +47,12 @@ class Members(NamedTuple):
     """The members that know of no loss of any record that they acknowledged."""
     running: Collection[int] = ()
     """The live members. A node is live as soon as it registers, even before it has scanned its logs."""
+    dropped: Collection[int] = ()
+    """The live nodes that the segment has dropped. They aren't members any more."""
 
 
 class End(NamedTuple):
-    """Where a failover ends the segment: the member with the longest replica, and that replica's size."""
+    """Where a failover ends the segment: the node with the longest replica, and that replica's size."""
 
     node_id: int
     size_bytes: int
@@ -66,6 +71,7 @@ def members_of(image: ClusterImage, partition: PartitionImage) -> Members:
         intact=[node_id for node_id in registered if not image.nodes[node_id].has_lost(Loss.ANY, since[node_id])],
         trusted=image.trusted_members(partition),
         running=list(filter(image.is_live, registered)),
+        dropped=list(filter(image.is_live, partition.open.dropped_members)),
     )
 
 
@@ -106,10 +112,27 @@ def safe_end(
     if not (is_safe or allows_unclean):
         return None
 
-    has_trusted = any(node_id in sizes for node_id in (*members.witnesses, *members.trusted))
+    has_trusted = _has_trusted(members, sizes)
     has_all_synced = all(node_id in sizes for node_id in members.all) and bool(members.intact)
     longest = max(sizes, key=sizes.__getitem__)
     return End(longest, sizes[longest], may_lack_records=not (is_safe and (has_trusted or has_all_synced)))
+
+
+def dropped_to_ask(members: Members, answered: Container[int], end: End) -> Collection[int]:
+    """The dropped followers that may have acknowledged records beyond this end."""
+    return members.dropped if end.may_lack_records or not _has_trusted(members, answered) else ()
+
+
+def longest_end(end: End, sizes: Mapping[int, int]) -> End:
+    """Extend the members' end to the longest of these replicas. Later records may still be missing."""
+    for node_id, size_bytes in sizes.items():
+        if size_bytes > end.size_bytes:
+            end = end._replace(node_id=node_id, size_bytes=size_bytes)
+    return end
+
+
+def _has_trusted(members: Members, answered: Container[int]) -> bool:
+    return any(node_id in answered for node_id in (*members.witnesses, *members.trusted))
 
 
 def why_waiting(members: Members, answered: Container[int], unable: Container[int] = ()) -> str:

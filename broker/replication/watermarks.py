@@ -44,7 +44,7 @@ class Watermarks:
         """Return the watermarks, and send their changes from now on."""
         await self._cluster.has_applied(request.applied_index)
 
-        self._led.moves.has_rack_readers = True
+        self._led.moves.note_rack_reader()
         node_id = peer.node_id
         if node_id not in self._followers:
             self._followers[node_id] = WatchingFollower(node_id, self._cluster.stream_to)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import NodeAddress
-from walrusmq.broker.metadata.holders import in_sync_nodes
+from walrusmq.broker.metadata.holders import has_unreadable_segment, in_sync_nodes
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.protocol.errors import ErrorCode
@@ -39,7 +39,7 @@ class Placements:
 
     def of(self, partition: PartitionImage) -> Placement:
         """A partition's placement. If its leader is down or fenced, it has an error and no leader."""
-        holders = partition.summary.holder_sets if partition.open.is_replicated else None
+        holders = partition.summary.holder_sets if len(self._image.nodes) > 1 else None
         key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies, holders)
         placement = self._by_nodes.get(key)
         if placement is None:
@@ -81,11 +81,16 @@ class Placements:
             in_sync = []
             offline = [] if is_led else [leader]
 
+        # With one replica, only an empty ISR can show that records are out of reach. The leader still takes new ones.
+        shows_outage = is_led and len(replicas) == 1 and len(image.nodes) > 1
+        if not (shows_outage and has_unreadable_segment(image, partition)):
+            in_sync = in_sync or [leader]
+
         return Placement(
             error_code=ErrorCode.NONE if is_led else ErrorCode.LEADER_NOT_AVAILABLE,
             leader_id=leader if is_led else NO_LEADER,
             replica_nodes=replicas,
-            isr_nodes=in_sync or [leader],
+            isr_nodes=in_sync,
             offline_replicas=offline,
             writing_nodes=[node for node in nodes if node in (writing or [leader]) and image.is_live(node)],
         )

@@ -70,7 +70,7 @@ class Replicas:
             partition.copies,
             config.min_insync_replicas,
             config.allows_unclean_election,
-            partition.summary.holder_sets if partition.open.is_replicated else None,
+            partition.summary.holder_sets if len(self._image.nodes) > 1 else None,
         )
 
         known = self._known.get(key)

@@ -69,7 +69,7 @@ def refer(wanted: WantedPartition, rack: str, context: Context) -> int:
     if preferred in (NO_REPLICA, node.me.node_id):
         return NO_REPLICA
 
-    node.led.moves.has_rack_readers = True
+    node.led.moves.note_rack_reader()
     if context.referrals is None:
         context.referrals = Referrals()
     is_due = context.referrals.admit((topic.id, wanted.index), wanted.fetch_offset, preferred, node.clock.monotonic())

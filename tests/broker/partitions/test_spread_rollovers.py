@@ -35,7 +35,7 @@ async def test_after_a_followers_death_a_waiting_producer_goes_first_and_then_a_
     async with replicated_topic(tmp_path) as nodes, AsyncExitStack() as others:
         await nodes.create(1, 2, 3, partitions=5)
         node, rolled = nodes[1], []
-        node.led.moves.has_rack_readers = True  # so the follower can't be dropped
+        node.led.moves.note_rack_reader()  # so the follower can't be dropped
         sending = await others.enter_async_context(await Wire.to(node))
         assert only_partition(await sending.ask(produce("t", batch_of(b"x"), partition=4), 9)).error_code == 0
         node.image.subscribe(lambda change: rolled.append(getattr(change.command, "partition", None)))
