@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -24,12 +24,27 @@ class Lifecycle:
         """Whether it has stopped serving because the cluster has removed it."""
         self.is_aside = False
         """Whether it leaves its clients to other nodes for now, because its disk hangs or fails."""
-        self.is_stopping = False
+        self.is_shutting_down = False
+        """Whether it has begun to close its parts, which is the last step of a stop."""
+        self.is_cluster_stopping: Callable[[], bool] = lambda: False
+        """See `Majority.is_cluster_stopping`. Segments then keep their leaders and their members."""
+        self.is_in_last_upload = False
+        """Whether it takes part in the cluster's last upload, for which lost members must be replaced after all."""
         self.is_killed = False
         """Whether it is stopping without notifying anyone."""
         self.failure: BaseException | None = None
         """The fatal error, if any."""
         self.has_failed = asyncio.Event()
+
+    @property
+    def is_in_service(self) -> bool:
+        """Whether it serves clients, and may lead partitions."""
+        return self.is_serving and not (self.is_aside or self.is_killed)
+
+    @property
+    def keeps_lost_members(self) -> bool:
+        """Whether drops and failovers wait. Otherwise the nodes that exit last would be needed for a restart."""
+        return not self.is_in_last_upload and self.is_cluster_stopping()
 
     def fail(self, error: BaseException) -> None:
         """Record a fatal error."""

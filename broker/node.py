@@ -31,6 +31,7 @@ from walrusmq.broker.assembly.schema_registry import SchemaRegistry
 from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
+from walrusmq.broker.cluster.majority import Majority
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -41,6 +42,7 @@ from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.monitoring.monitoring import Monitoring
 from walrusmq.broker.node_parts import ServingCallbacks
+from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import NewRoute
@@ -48,6 +50,8 @@ from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.consensus.metadata_log import MetadataLog
+from walrusmq.protocol.errors import BrokerNotAvailable
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import PortSecurity
 from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.runtime.network.address import Address
@@ -58,6 +62,9 @@ from walrusmq.segments.restarts.verdict import FolderVerdict
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from walrusmq.broker.assembly.last_upload import LastUpload
+    from walrusmq.broker.assembly.stopping import Stopping
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.object_store.bucket import Bucket
@@ -76,9 +83,9 @@ STOP_GRACE_S = 1.0
 ROLLOVERS_GRACE_S = 0.4
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
 LEAVE_TIMEOUT_S = 0.8
-#: The default time limit for the hand-over and the last uploads together. With `MAX_STOP_S`, it fits into the ten
+#: The default time limit for the moves and the last upload together. With `MAX_STOP_S`, it fits into the ten
 #: seconds after which Docker kills a container.
-LEAVE_S = 6.5
+STOPPING_S = 6.5
 
 
 class Node:
@@ -133,6 +140,13 @@ class Node:
         services.reads = ports.reads
         services.diagnostics = self.monitoring.diagnostics
 
+        self._majority = Majority(parts, cluster.is_connected)
+        parts.lifecycle.is_cluster_stopping = self._majority.is_cluster_stopping
+        self._stopping = OnDemand(self._start_stopping)
+        self._last_upload = OnDemand(self._start_last_upload)
+        if self.object_store is not None:
+            cluster.register_handlers(self._last_upload_handlers)
+
         # Short names for the parts that the node's owners use.
         self.settings = parts.settings
         self.me = parts.me
@@ -163,10 +177,10 @@ class Node:
         #: Closes the client ports after the cluster has removed this node.
         self._withdrawing: asyncio.Future[list[None]] | None = None
         #: The shutdown. It is created once, and every call of `stop` waits for the same task.
-        self._stopping: asyncio.Task[None] | None = None
+        self._shutdown: asyncio.Task[None] | None = None
         #: The loop time at which a shutdown stops waiting for clients. All its waits share this one deadline.
         self._answer_until_s = 0.0
-        #: What the hand-over has left of `LEAVE_S`.
+        #: What `drain` has left of `extra_stop_s`.
         self._upload_limit_s = math.inf
 
     async def __aenter__(self) -> Node:
@@ -289,30 +303,94 @@ class Node:
         self.lifecycle.is_serving = True
 
     async def drain(self) -> None:
-        """Before `stop`, hand this node's work over to the others, while it still serves.
+        """Before `stop`, move this node's work to the others, while it still serves.
 
-        This takes at most ``drain.on.stop.ms``, or `LEAVE_S` without that setting.
+        If the whole cluster stops, make its last upload instead. This takes at most `extra_stop_s`.
         """
-        settings = self.settings
-        if len(self.image.nodes) < 2:
+        if not self.lifecycle.is_in_service:
             return
 
-        from walrusmq.broker.assembly.draining import Drain
+        until_s = self.awake.monotonic() + self.extra_stop_s
+        try:
+            await self._prepare_stop(until_s)
+        except Exception:
+            logger.exception("the preparation of the stop has failed, so this node stops without it")
+        self._upload_limit_s = until_s - self.awake.monotonic()
 
-        drain = Drain(self._parts, self.partitions, self.cluster.is_connected)
-        if settings.drain_on_stop_ms:
-            await drain.drain(settings.drain_on_stop_ms / 1000)
-        elif not settings.is_given("drain.on.stop.ms"):
-            began_s = self.awake.monotonic()
-            await drain.leave(LEAVE_S / 2 if settings.store_stop_s else LEAVE_S)
-            self._upload_limit_s = LEAVE_S - (self.awake.monotonic() - began_s)
+    async def _prepare_stop(self, until_s: float) -> None:
+        settings = self.settings
+        now_s = self.awake.monotonic
+        has_peers = len(self.image.nodes) > 1
+        if has_peers and settings.drain_on_stop_ms:
+            await self._drain_first(until_s - settings.store_stop_s)
+
+        self._majority.counts_this_node = False
+        while True:
+            if has_peers and not settings.is_given("drain.on.stop.ms"):
+                left_s = until_s - now_s()
+                await self._stopping().move_all(left_s / 2 if settings.store_stop_s else left_s)
+            if has_peers:
+                await self._stopping().mark()
+
+            if not (self._uploads_last and self._last_upload().is_due_for_cluster):
+                return
+            await self._last_upload().run(until_s - now_s())  # if a majority returns, the moves go on
+
+    async def _drain_first(self, until_s: float) -> None:
+        from walrusmq.broker.assembly.draining import Drain
+        from walrusmq.broker.partitions.controlled_shutdown import redirect_clients
+
+        if await Drain(self._parts, self.partitions).drain(until_s - self.awake.monotonic()):
+            self._majority.counts_this_node = False
+            await self._stopping().move_all(until_s - self.awake.monotonic(), is_drained=True)
+            await redirect_clients(self.led)
+        elif self._uploads_last and self.image.supports(Feature.LAST_UPLOADS):
+            await self._stopping().mark()
+            await self._stopping().wait_for_other_marks()
+
+    def _start_stopping(self) -> Stopping:
+        from walrusmq.broker.assembly.stopping import Stopping
+
+        stopping = Stopping(self._parts, self.partitions, self._majority)
+        self._opened.push_async_callback(stopping.stop)
+        return stopping
+
+    @property
+    def _uploads_last(self) -> bool:
+        return self.object_store is not None and bool(self.settings.store_stop_s) and self.lifecycle.is_in_service
+
+    def _start_last_upload(self) -> LastUpload:
+        from walrusmq.broker.assembly.last_upload import LastUpload
+
+        assert self.object_store is not None
+        last_upload = LastUpload(
+            self._parts,
+            store=self.object_store,
+            lease=self.store.resources.lease,
+            cluster=self.cluster,
+            majority=self._majority,
+            partitions=self.partitions,
+            coordinators=self._coordinators,
+        )
+        self._opened.push_async_callback(last_upload.stop)
+        return last_upload
+
+    def _last_upload_handlers(self) -> dict[type, PeerHandler]:
+        from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest
+
+        async def answer(request: LastUploadRequest, peer: object) -> object:
+            if not self.lifecycle.is_serving:
+                raise BrokerNotAvailable("it is starting or shutting down")
+            return await self._last_upload().answer(request)
+
+        return {LastUploadRequest: answer}
 
     @property
     def extra_stop_s(self) -> float:
         """How much longer than `MAX_STOP_S` it may take to `drain` and `stop`."""
         settings = self.settings
         if len(self.image.nodes) > 1 and not settings.is_given("drain.on.stop.ms"):
-            return LEAVE_S
+            return STOPPING_S
         return settings.drain_on_stop_ms / 1000 + settings.store_stop_s
 
     async def stop(self) -> None:
@@ -323,13 +401,13 @@ class Node:
         the disk answers. To wait longer, call `stop` again. Nothing acknowledged is lost: the next start checks the
         logs.
         """
-        if self._stopping is None:
-            self._stopping = asyncio.get_running_loop().create_task(self._stop(), name="stop")
-        await asyncio.wait([self._stopping], timeout=MAX_STOP_S + self.settings.store_stop_s)
+        if self._shutdown is None:
+            self._shutdown = asyncio.get_running_loop().create_task(self._stop(), name="stop")
+        await asyncio.wait([self._shutdown], timeout=MAX_STOP_S + self.settings.store_stop_s)
 
-        self.is_stuck = not self._stopping.done()
+        self.is_stuck = not self._shutdown.done()
         if not self.is_stuck:
-            return self._stopping.result()
+            return self._shutdown.result()
 
         if (call := self.disk.slow_call) is None:
             what = f"the shutdown has taken more than {MAX_STOP_S:g} s, though no call to the disk hangs (a busy CPU?)"
@@ -348,14 +426,22 @@ class Node:
         await self.stop()
 
     async def _stop(self) -> None:
-        self.lifecycle.is_stopping = True
-        self.store.limit_stop(MAX_STOP_S * STOP_SYNCS_FRACTION + self.settings.store_stop_s)
-        self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
+        self.lifecycle.is_shutting_down = True
+        self._majority.counts_this_node = False
+        upload_s = max(0.0, min(self._upload_limit_s, self.settings.store_stop_s))
+        self.store.limit_stop(MAX_STOP_S * STOP_SYNCS_FRACTION + upload_s)
+        now_s = asyncio.get_running_loop().time
+        self._answer_until_s = now_s() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
 
-        may_lead = self.lifecycle.is_serving and not (self.lifecycle.is_killed or self.lifecycle.is_aside)
         # Move leadership while the node still serves, so that its responses can send clients to the new leaders.
-        if may_lead and len(self.image.live_nodes) > 1:
-            await self.partitions.move_active()
+        if self.lifecycle.is_in_service and len(self.image.nodes) > 1:
+            await self._stopping().mark()
+            await self._stopping().move_active()
+
+        if self._uploads_last:
+            began_s = now_s()
+            await self._last_upload().finish(upload_s)
+            self._answer_until_s += now_s() - began_s
 
         self.lifecycle.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
@@ -368,9 +454,6 @@ class Node:
         if self._withdrawing is not None:
             await self._withdrawing
 
-        # Upload after the last request has appended its records, and before the logs are closed.
-        if may_lead and self.object_store is not None and self.failure is None:
-            await self.object_store.store_all(self._upload_limit_s)
         await self._opened.aclose()
         self._deadline_timer.stop()
 
@@ -392,7 +475,7 @@ class Node:
     @property
     def is_stopping(self) -> bool:
         """Whether `stop` has been called."""
-        return self.lifecycle.is_stopping
+        return self.lifecycle.is_shutting_down
 
     @property
     def failure(self) -> BaseException | None:
@@ -487,10 +570,13 @@ class Node:
 
     async def _stop_log(self) -> None:
         is_killed = self.lifecycle.is_killed
-        # Rollovers and leaving the cluster both write to the metadata log, so it stops after them.
+        # Rollovers and the end of the session both write to the metadata log, so it stops after them.
         await self.rollovers.finish(0.0 if is_killed else ROLLOVERS_GRACE_S)
-        if not is_killed:
-            await self.cluster.leave(LEAVE_TIMEOUT_S)
+        # If the whole cluster stops, the session's end would start failovers, which leave segments with fewer members.
+        ends_majority = self._stopping.started is not None and not self._majority.may_stay
+        if not (is_killed or ends_majority):
+            await self.cluster.end_session(LEAVE_TIMEOUT_S)
+        await self.cluster.registration.stop()
         await self.log.stop()
 
     async def _stop_listener(self) -> None:

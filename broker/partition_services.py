@@ -254,14 +254,6 @@ class PartitionServices:
             ]
             logger.error("%s", self.lacks_store[0])
 
-    async def move_active(self) -> None:
-        """Move the active partitions to other nodes, before a shutdown."""
-        from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
-
-        slicer = self._parts.slicer
-        now_ms = self._parts.clock.now_ms()
-        await move_active_partitions(self.led, self.rollovers, self._store, slicer, now_ms)
-
     def follower_backlogs(self) -> dict[int, tuple[int, float]]:
         """See `Stream.backlogs`."""
         replication = self.replication.started

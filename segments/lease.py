@@ -16,10 +16,12 @@ class Lease:
     clock `now_s` must keep running while the machine is suspended.
     """
 
-    __slots__ = ("now_s", "valid_until_s")
+    __slots__ = ("is_paused", "now_s", "valid_until_s")
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self.now_s = now_s
+        self.is_paused = False
+        """Whether only markers are appended, because of a last upload to the object store."""
         self.valid_until_s = ENDLESS
         """Infinite in a one-node cluster, because no other node could lead its segments."""
 

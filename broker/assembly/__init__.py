@@ -7,6 +7,7 @@
 - ``port_security`` describes the authentication that each port requires, and warns about unprotected ports.
 - ``coordinators`` starts the coordinators of groups and transactions.
 - ``schema_registry`` starts the schema registry and its HTTP port.
-- ``draining`` moves the node's work to other nodes before a shutdown.
+- ``stopping`` moves the node's work to other nodes before a shutdown, and ``draining`` waits until they can spare it.
+- ``last_upload`` brings the object store up to date before a shutdown.
 - ``cluster_settings`` makes the node follow the values that its cluster has recorded.
 """

@@ -83,7 +83,7 @@ class Coordinators:
 
         Transactions must time out even if no client contacts this node.
         """
-        if not self._parts.lifecycle.is_stopping and TRANSACTIONS_TOPIC in self._parts.image.topics_by_name:
+        if not self._parts.lifecycle.is_shutting_down and TRANSACTIONS_TOPIC in self._parts.image.topics_by_name:
             self.transactions()
 
     def _start_groups(self) -> GroupCoordinator:

@@ -12,6 +12,7 @@
   failed links. ``cluster_secret`` authenticates peers, and ``peer_names`` resolves their addresses.
 - ``node_status`` collects the nodes' status, and ``applied_everywhere`` waits until they have applied a change.
   ``disk_reports`` tell the balancer what the disks hold.
+- ``majority`` tells whether the whole cluster is stopping.
 - ``multi_node`` assembles the parts that a one-node cluster doesn't need.
 - ``late_profile`` records a running node's settings once the feature level allows that.
 """

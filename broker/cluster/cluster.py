@@ -200,7 +200,7 @@ class Cluster:
         lost = None if only is None else LostSegment(topic_id=only[0], partition=only[1], segment_id=only[2])
         return await self.registration.report_loss(lost)
 
-    async def leave(self, timeout_s: float) -> None:
+    async def end_session(self, timeout_s: float) -> None:
         """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""
         await self.registration.end(timeout_s)
 

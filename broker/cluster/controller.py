@@ -149,8 +149,12 @@ class Controller:
         )
 
     def _declare_dead(self, dead: Dead, why: str) -> None:
-        logger.warning("declaring node %d dead: %s", dead.node_id, why)
+        logger.log(self._log_level(dead), "declaring node %d dead: %s", dead.node_id, why)
         self._tasks.run(self._end_session(dead), f"ending the session of node {dead.node_id}")
+
+    def _log_level(self, dead: Dead) -> int:
+        """When a whole cluster stops, its nodes exit without ending their sessions."""
+        return logging.INFO if self._image.is_stopping(dead.node_id) else logging.WARNING
 
     async def _end_session(self, dead: Dead) -> None:
         try:
@@ -158,7 +162,7 @@ class Controller:
         except StaleIncarnation:
             return  # it has registered again or left, and the watch already knows
         except KafkaError as error:
-            logger.warning("couldn't record that node %d is dead: %s", dead.node_id, error)
+            logger.log(self._log_level(dead), "couldn't record that node %d is dead: %s", dead.node_id, error)
             if error.code == ErrorCode.NOT_CONTROLLER:
                 self._watch.not_ended(dead)
 

@@ -311,7 +311,7 @@ class Peers:
     def is_expected(self, node_id: int) -> bool:
         """Whether the cluster considers the node live, or it hasn't registered yet."""
         registered = self._image.nodes.get(node_id)
-        return registered is None or registered.is_live
+        return registered is None or (registered.is_live and not registered.is_stopping)
 
     def steady_links_s(self) -> dict[int, float | None]:
         """`Transport.steady_s` for each other live node."""

@@ -165,7 +165,7 @@ class Registration:
 
     def renew(self) -> None:
         """Register again in the background, unless that is under way."""
-        if self._is_registering or self._is_stopped or self._lifecycle.is_stopping:
+        if self._is_registering or self._is_stopped or self._lifecycle.is_shutting_down:
             return
         if self._me.node_id not in self._image.removed_nodes:
             self._is_registering = True
@@ -175,7 +175,7 @@ class Registration:
         try:
             await self.register()
         except Exception as error:
-            if self._lifecycle.failure is None and not self._lifecycle.is_stopping:
+            if self._lifecycle.failure is None and not self._lifecycle.is_shutting_down:
                 logger.exception("this node can't register again")
                 self._lifecycle.fail(error)
 
@@ -220,7 +220,11 @@ class Registration:
     def follow(self, change: MetadataChange) -> None:
         """Notice when the cluster declares this node dead."""
         command = change.command
-        if self._lifecycle.is_stopping or not isinstance(command, EndSession) or command.node_id != self._me.node_id:
+        if (
+            self._lifecycle.is_shutting_down
+            or not isinstance(command, EndSession)
+            or command.node_id != self._me.node_id
+        ):
             return
         if self.session.ended(command.incarnation):
             logger.warning("the cluster declared this node dead: registering again")

@@ -143,7 +143,7 @@ class SteppingAside:
         """Stop serving, now that the controller has found a healthy majority without this node."""
         lifecycle = self._lifecycle
         fault = self._fault
-        if not fault or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
+        if not fault or lifecycle.is_aside or lifecycle.is_shutting_down or not lifecycle.is_serving:
             return
 
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S

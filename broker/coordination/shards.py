@@ -170,6 +170,12 @@ class Shards(Generic[S]):
         return any(ownership.shard is None for ownership in self._ownerships.values())
 
     @property
+    def is_busy(self) -> bool:
+        """Whether a shard is loading, waits for a write, or has markers under way."""
+        is_sending = any(ownership.sendings for ownership in self._ownerships.values())
+        return self.is_loading or self.log.is_writing or is_sending
+
+    @property
     def loaded(self) -> list[S]:
         """The shards that aren't loading."""
         return [ownership.shard for ownership in self._ownerships.values() if ownership.shard is not None]

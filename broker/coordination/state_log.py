@@ -116,6 +116,11 @@ class StateLog:
         partitions = [] if self.topic is None else self.topic.partitions
         return {index: partition.open for index, partition in enumerate(partitions) if self._led.leads(partition)}
 
+    @property
+    def is_writing(self) -> bool:
+        """Whether an append has no outcome yet."""
+        return any(self._unsettled.values())
+
     def is_empty(self, index: int) -> bool:
         """Whether a partition that this node leads has no records. The check creates no files."""
         topic = self.topic

@@ -32,6 +32,7 @@ from walrusmq.broker.metadata.commands import (
     MarkBalanced,
     MarkLeaving,
     MarkStopping,
+    MarkUploaded,
     NamedValue,
     RaiseFloors,
     RecordSnapshot,
@@ -191,6 +192,11 @@ def _mark_stopping(image: ImageState, index: int, command: MarkStopping) -> None
     check_incarnation(image, command.node_id, command.incarnation)
     node = image.nodes[command.node_id]
     node.is_stopping = node.is_live
+
+
+def _mark_uploaded(image: ImageState, index: int, command: MarkUploaded) -> None:
+    check_incarnation(image, command.node_id, command.incarnation)
+    image.nodes[command.node_id].has_uploaded = command.has_uploaded
 
 
 def _end_session(image: ImageState, index: int, command: EndSession) -> None:
@@ -488,6 +494,7 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     MarkBalanced: _mark_balanced,
     MarkLeaving: _mark_leaving,
     MarkStopping: _mark_stopping,
+    MarkUploaded: _mark_uploaded,
     RemoveNode: remove_node,
     ClaimStore: _claim_store,
     BeginTurn: _begin_turn,

@@ -29,6 +29,7 @@ from walrusmq.broker.metadata.commands import (
     MarkCleaned,
     MarkLeaving,
     MarkStopping,
+    MarkUploaded,
     MoveLogStart,
     MoveSegment,
     RaiseFloors,
@@ -114,6 +115,7 @@ COMMAND_TYPES = (
     CommandType(50, SetProfile, (9,)),
     CommandType(60, DropFollowers, (9,)),
     CommandType(61, MarkStopping, (9,)),
+    CommandType(70, MarkUploaded, (10,)),
 )
 """A command's number is never reused."""
 

@@ -499,6 +499,15 @@ class MarkStopping:
     incarnation: int = field(Int64, "0+")
 
 
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class MarkUploaded:
+    """Set `NodeImage.has_uploaded`. A paused node sets it, and clears it before it takes records again."""
+
+    node_id: int = field(Int32, "0+")
+    incarnation: int = field(Int64, "0+")
+    has_uploaded: bool = field(Bool, "0+")
+
+
 @declared_struct
 class Drop:
     """The followers to take out of one open segment, provided that ``min_members`` current members stay."""
@@ -563,6 +572,7 @@ Command = (
     | AssignPartition
     | MarkLeaving
     | MarkStopping
+    | MarkUploaded
     | DropFollowers
     | CommandBatch
     | RemoveNode

@@ -54,7 +54,9 @@ class NodeImage:
     awaited: tuple[str, ...] = ()
     """The capabilities that a new node needs before it gets partitions to lead."""
     is_stopping: bool = False
-    """Whether it is live, but hands over its work because it is about to stop."""
+    """Whether it is live, but about to stop. It gets nothing to lead."""
+    has_uploaded: bool = False
+    """Whether the object store has all that this incarnation has acknowledged in the open segments that it leads."""
 
     def has_lost(self, loss: Loss, incarnation: int) -> bool:
         """Whether the node has had this loss, or a worse one, since that incarnation began."""

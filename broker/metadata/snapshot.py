@@ -71,6 +71,7 @@ class SavedNode:
     profile: NodeProfile | None = field(NodeProfile, "8+", nullable="8+", tag=10, default=None, ignorable=True)
     awaited: list[str] = field(Array(String), "8+", tag=11, ignorable=True)
     is_stopping: bool = field(Bool, "8+", tag=0, ignorable=True)
+    has_uploaded: bool = field(Bool, "8+", tag=30, ignorable=True)
 
 
 @declared_struct
@@ -455,6 +456,7 @@ def _saved_node(node: NodeImage) -> SavedNode:
         is_live=node.is_live,
         is_leaving=node.is_leaving,
         is_stopping=node.is_stopping,
+        has_uploaded=node.has_uploaded,
         run_id=node.run_id,
         losses=list(node.losses),
         profile=node.profile,
@@ -478,6 +480,7 @@ def _node(saved: SavedNode) -> NodeImage:
         is_live=saved.is_live,
         is_leaving=saved.is_leaving,
         is_stopping=saved.is_stopping,
+        has_uploaded=saved.has_uploaded,
         run_id=saved.run_id,
         losses=tuple(saved.losses) or NO_LOSSES,
         profile=saved.profile,

@@ -190,7 +190,7 @@ class Monitoring:
 
     async def _before_scrape(self) -> None:
         """Start the costly measurements on the first scrape, so that a node that is never scraped avoids them."""
-        if self._lifecycle.is_stopping:
+        if self._lifecycle.is_shutting_down:
             return
 
         totals = self._totals()

@@ -66,7 +66,7 @@ class Readiness:
 
     def reasons(self) -> list[str]:
         """The reasons why clients can't be served, one line each. Empty if they can."""
-        if not self._lifecycle.is_serving:
+        if not self._lifecycle.is_serving or self._lifecycle.is_shutting_down:
             return [self._why_not_serving()]
         return self._reasons(self._store.write_failures()[:MAX_REASONS])
 
@@ -153,4 +153,4 @@ class Readiness:
             return f"the metadata log can't be applied: {lifecycle.failure}"
         if lifecycle.is_withdrawn:
             return str(RemovedFromCluster(self._me.node_id))
-        return STOPPING if lifecycle.is_stopping else STARTING
+        return STOPPING if lifecycle.is_shutting_down else STARTING

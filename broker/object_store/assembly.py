@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
 from functools import partial
@@ -28,20 +27,19 @@ from walrusmq.broker.object_store.sweeper import KINDS, Sweeper
 from walrusmq.broker.object_store.tails import Tails
 from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.broker.settings.sources import SettingError
-from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.system import system
 from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partition_services import PartitionServices
+    from walrusmq.segments.segment import PartitionKey
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.store")
 
-ANSWER_S = 1.5
 LAST_SNAPSHOT_S = 2.0
-"""At shutdown, the store must first answer within `ANSWER_S`. `LAST_SNAPSHOT_S` is reserved for the snapshot."""
+"""The time that a stop keeps for its snapshot. Without one, no uploaded tail counts."""
 CACHE_FOLDER = "cache"
 
 
@@ -130,36 +128,32 @@ class ObjectStore:
         self._tasks.every(self._retention.check_s, self._retention.schedule_all, "applying local retention")
         for kind in KINDS:
             self._tasks.every(self.sweeper.interval_s, partial(self.sweeper.sweep, [kind]), "sweeping the object store")
-        self._periodic_snapshots.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot")
+        self.resume()
         self._tasks.every(self.snapshots.check_s, self._uploads.store_due_rewrites, "storing compacted segments")
         self._tasks.every(lambda: RETRY_S, self._repairs.forget_checks, "forgetting the checked objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
         self._scans.schedule()
 
-    async def store_all(self, limit_s: float) -> None:
-        """Before a clean shutdown, upload this node's records, and then a snapshot of the metadata."""
-        if not self._parts.settings.store_stop_s:
-            return
+    async def pause(self) -> None:
+        """Before a last upload, begin no more compactions, and take no snapshot that could replace the last one."""
+        self._cleaner.use_object_store(lambda key: None)
+        await self._periodic_snapshots.end()
 
-        until_s = asyncio.get_running_loop().time() + min(limit_s, self._parts.settings.store_stop_s)
-        try:
-            async with asyncio.timeout_at(until_s):
-                await self._cleaner.abandon()
-                await self._periodic_snapshots.end()  # the last snapshot must not wait for a slow one
-                async with asyncio.timeout(ANSWER_S):
-                    await self.claim.check()
+    def resume(self) -> None:
+        """Run what `pause` suspends."""
+        self._cleaner.use_object_store(self._rewrites.cleaner_limit)
+        self._periodic_snapshots.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot")
 
-                self._rewrites.end_deferrals()
-                await self._uploads.store_due_rewrites()
-                try:
-                    async with asyncio.timeout_at(until_s - LAST_SNAPSHOT_S):
-                        await self.backlog.store_all()
-                except TimeoutError:
-                    logger.warning("this node stops before all its records are in the object store")
-                await self.snapshots.store_last()
-        except (TimeoutError, KafkaError) as error:
-            logger.warning("this node stops without storing its latest records: %s", str(error) or "it takes too long")
+    async def hurry(self) -> list[str]:
+        """Start the uploads that would otherwise wait. Returns the partitions whose open segments need one."""
+        self._rewrites.end_deferrals()
+        await self._uploads.store_due_rewrites()
+        return await self.backlog.hurry()
+
+    def has_all_originals(self, key: PartitionKey) -> bool:
+        """See `Rewrites.has_all_originals`."""
+        return self._rewrites.has_all_originals(key)
 
     async def stop(self) -> None:
         """Abandon all work."""

@@ -7,7 +7,6 @@ holders can then upload it, and a restore finds it even without a new snapshot.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from itertools import chain
 from math import inf
@@ -25,7 +24,6 @@ from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -53,7 +51,8 @@ UPLOAD_MS = 600_000
 CHECKS_PER_TAIL = 4
 SHORTEST_CHECK_MS = 20
 SEALS_AT_ONCE = 50
-POLL_S = 0.02
+TAILS_AT_ONCE = 128
+"""How many tails a last upload queues. With more, they would take the time of its snapshot."""
 OPERATION = "keep up"  # in reports, this follows "the object store can't"
 
 
@@ -240,49 +239,56 @@ class Backlog:
         except KafkaError as error:
             logger.info("the tails of a topic that isn't stored any more are dropped later: %s", error)
 
-    def _lacks_tail(self, partition: Partition) -> bool:
-        if not (self._is_stored(partition) and partition.is_open):
-            return False
-        tails = usable_tails(self._image, partition)
-        return partition.high_position > (tails[-1].end_position if tails else 0)
-
-    async def store_all(self) -> None:
-        """Upload all records that this node has, and wait for that. The caller limits the time."""
+    async def hurry(self) -> list[str]:
+        """Start the next tails and seals, the offsets' first. Returns the partitions whose open segments need one."""
         slicer = self._parts.slicer
-        me = self._parts.me.node_id
-        unsealed = [partition async for partition in slicer.each(self._led) if self._needs_seal(partition)]
-        small = [
+        behind = [
             partition
             async for partition in slicer.each(self._led)
-            if self._lacks_tail(partition) and not self._needs_seal(partition)
+            if self._is_behind(partition, _written_position(partition), inf)
+        ]
+        behind.sort(key=lambda partition: not partition.config.is_reserved)
+
+        sealing = sum(not (partition.is_open or self._rollovers.is_stuck(partition)) for partition in behind)
+        async for partition in slicer.each(behind):
+            if not self._needs_seal(partition):
+                if partition.high_position and self._tails.due_count < TAILS_AT_ONCE:
+                    self._tails.store_soon(partition)
+            elif partition.is_open and sealing < SEALS_AT_ONCE:
+                sealing += 1
+                self._seal_now(partition)
+        return [f"{partition.topic}-{partition.index}" for partition in behind]
+
+    async def find_unrestorable(self) -> list[str]:
+        """The partitions whose open segments have acknowledged records that no snapshot names."""
+        return [
+            f"{partition.topic}-{partition.index}"
+            async for partition in self._parts.slicer.each(self._led)
+            if self._is_behind(partition, partition.high_position, self._image.store.snapshot_index)
         ]
 
-        async for partition in slicer.each(small):
-            self._tails.store_soon(partition)
-        for some in batches(unsealed, SEALS_AT_ONCE):
-            if seals := [self._seal_now(partition) for partition in some if partition.is_open]:
-                await asyncio.wait(seals)
+    def _is_behind(self, partition: Partition, position: float, log_index: float) -> bool:
+        """Whether the tails that were recorded up to this index of the metadata log end before the position."""
+        is_known = not partition.is_gone and partition.topic_id in self._image.topics
+        if not (position and is_known and partition.config.is_stored) or partition.topic == TRANSACTIONS_TOPIC:
+            return False
 
-        async for partition in slicer.each(small):
-            while self._lacks_tail(partition):
-                self._tails.store_soon(partition)
-                await asyncio.sleep(POLL_S)
+        tails = usable_tails(self._image, partition)
+        return position > max((tail.end_position for tail in tails if tail.recorded_at <= log_index), default=0)
 
-        async for name in slicer.each(list(self._sealed_since_s)):
-            while (held := find_sealed(self._image, name)) and self._waits(held) and me in held.segment.holders:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_S)
-
-    def _seal_now(self, partition: Partition) -> asyncio.Task[None]:
+    def _seal_now(self, partition: Partition) -> None:
         partition.stop()  # so that it doesn't wait for its turn
-        return self._rollovers.begin(partition, RolloverReason.AGE)
+        next_leader = self._parts.me.node_id if self._parts.lifecycle.is_cluster_stopping() else None
+        self._rollovers.begin(partition, RolloverReason.AGE, next_leader)
 
     def _needs_seal(self, partition: Partition) -> bool:
         """Whether a shutdown seals the open segment, instead of uploading a tail."""
-        config = partition.config
-        position = partition.log.position
-        if not (config.is_stored and position) or partition.topic == TRANSACTIONS_TOPIC:
-            return False
-        return config.is_reserved or not self._tails_ms or position >= SEALED_BYTES
+        return partition.config.is_reserved or not self._tails_ms or partition.log.position >= SEALED_BYTES
+
+
+def _written_position(partition: Partition) -> float:
+    """How far the log may still be acknowledged if it takes no more batches. That is unknown during a write."""
+    return inf if partition.resources.slow_writes.is_writing(partition) else partition.log.position
 
 
 def _jitter_of(key: PartitionKey) -> float:

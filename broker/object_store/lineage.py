@@ -64,6 +64,10 @@ class Description(NamedTuple):
     """The value of each topic config, for the topics that don't set it."""
     stale_partitions: Sequence[StalePartition] | None = None
     """Oldest first. Snapshots before 0.7.0 don't say, and have None."""
+    unstored: Sequence[str] = ()
+    """The partitions whose latest records a stopping node couldn't upload."""
+    is_final: bool = False
+    """Whether the whole cluster was stopping, and had paused. Only the `unstored` records can then be missing."""
 
     def encode(self) -> str:
         """Encode the description as one line of JSON."""
@@ -81,6 +85,8 @@ class Description(NamedTuple):
             origins=decode_origins(fields["origins"]),
             topic_defaults=fields["topic_defaults"],
             stale_partitions=None if stale is None else [StalePartition(*values) for values in stale],
+            unstored=tuple(fields.get("unstored", ())),
+            is_final=fields.get("is_final", False),
         )
 
 

@@ -240,6 +240,11 @@ class Rewrites:
         progress = self._progress.get((name.topic_id, name.partition))
         return progress is not None and name.segment_id in progress.originals
 
+    def has_all_originals(self, key: PartitionKey) -> bool:
+        """Whether the partition is compacted, and `has_original` holds for each segment without an object."""
+        progress = self._progress.get(key)
+        return progress is not None and bool(progress.originals) and self.stored_offset(key) == sys.maxsize
+
     def original_keys(self) -> Iterator[list[str]]:
         """The keys of the objects that the next snapshot may name, although the metadata doesn't."""
         for progress in list(self._progress.values()):

@@ -266,12 +266,39 @@ class Snapshots:
                 self._stale = content.description.stale_partitions or ()
         self._described = name
 
-    async def store_last(self) -> None:
-        """Take a snapshot at shutdown. Every node does this, as the controller may be gone. Raises KafkaError."""
-        if self._interval_ms:
-            async with self._taking:
-                kept = await snapshots_in(self._bucket, await self._claim.folder())
-                await self._store_snapshot(kept, self._parts.clock.now_ms(), wait_s=0)
+    async def store_last(self, unstored: Sequence[str] = (), *, is_final: bool = False) -> Sequence[StalePartition]:
+        """Take a snapshot at a stop, on any node, and return its stale partitions. Raises KafkaError.
+
+        The arguments are as in `Description`.
+        """
+        if not self._interval_ms:
+            return ()
+
+        async with self._taking:
+            kept = await snapshots_in(self._bucket, await self._claim.folder())
+            await self._store_snapshot(kept, self._parts.clock.now_ms(), wait_s=0, unstored=unstored, is_final=is_final)
+            return self._stale
+
+    async def amend_newest(self, unstored: Sequence[str]) -> None:
+        """Store the newest snapshot again, with these partitions as `Description.unstored`. Raises StoreError.
+
+        It names no other objects, so this takes neither a turn nor a majority.
+        """
+        slicer = self._parts.slicer
+        kept = await snapshots_in(self._bucket, await self._claim.check())
+        if not kept or kept[-1].log_index > self._image.applied_index:  # the cluster has gone on without this node
+            return
+
+        newest = kept[-1]
+        content = await read_snapshot(self._bucket, newest, slicer)
+        if content.description is None:
+            return
+
+        keys: list[list[str]] = []
+        await read_snapshot(self._bucket, newest, slicer, keys.append)
+        description = content.description._replace(unstored=sorted({*content.description.unstored, *unstored}))
+        size_bytes, pieces = await slicer.run(encode_snapshot(lambda: keys, content.image(), description))
+        await write_snapshot(self._bucket, newest._replace(taken_ms=newest.taken_ms + 1), size_bytes, pieces, slicer)
 
     async def _keep_recent(self, now_ms: int) -> SnapshotName:
         """Take a snapshot unless the store has a recent one. Returns the newest snapshot. Raises KafkaError."""
@@ -303,7 +330,15 @@ class Snapshots:
             self._health.worked(EXPIRY)
         return name
 
-    async def _store_snapshot(self, kept: list[SnapshotName], taken_ms: int, wait_s: float) -> SnapshotName:
+    async def _store_snapshot(
+        self,
+        kept: list[SnapshotName],
+        taken_ms: int,
+        wait_s: float,
+        *,
+        unstored: Sequence[str] = (),
+        is_final: bool = False,
+    ) -> SnapshotName:
         """Store a snapshot, and read it back, because older ones will be deleted in its favour. Raises KafkaError."""
         slicer = self._parts.slicer
         try:
@@ -316,7 +351,7 @@ class Snapshots:
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
                 raise StoreError("the cluster's folder has changed meanwhile")
 
-            description = self._describe(kept, stale)
+            description = self._describe(kept, stale)._replace(unstored=unstored, is_final=is_final)
             name = SnapshotName(folder, image.applied_index, taken_ms)
             self._claim.record_created(name.key)
             encoded = await slicer.run(image.snapshot_in_steps())

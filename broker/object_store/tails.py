@@ -125,6 +125,10 @@ class Tails:
         await self._recordings.stop()
         await self._thread.stop()
 
+    @property
+    def due_count(self) -> int:
+        return len(self._due)
+
     def store_soon(self, partition: Partition) -> None:
         if partition in self._due or not self._is_open(partition, partition.log):
             return

@@ -24,6 +24,7 @@ from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.reserve_shares import ReserveSpent, Share
 from walrusmq.broker.metadata.store_claim import is_in_folder, segment_key
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.local_retention import frees_space
@@ -61,8 +62,10 @@ MAX_PROPOSALS = 10
 """The limit on attempts to record an object's key, if its segment's metadata keeps changing."""
 RECORD_AGAIN_S = 5.0
 """How often a node with a full disk tries to record the uploads for which the metadata log had no room."""
+OFFSETS = -1
 NEW = 0
 FAILED = 1
+"""The ranks in the queues. Committed offsets go first, because a snapshot waits for them."""
 OPERATION = "take segments"  # in reports, this follows "the object store can't"
 
 
@@ -159,7 +162,7 @@ class Uploads:
 
     def _consider(self, name: SegmentName) -> None:
         if (current := self._mine(name)) is not None:
-            self._queue_of(current).add(name, NEW)
+            self._queue_of(current).add(name, OFFSETS if current.topic == OFFSETS_TOPIC else NEW)
 
     def _queue_of(self, current: LocalSegment) -> WorkQueue[SegmentName]:
         is_large = current.segment.size_bytes > PART_BYTES

@@ -42,7 +42,7 @@ async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> b
         raise InvalidRequest(f"segment {offer.segment_id} is already open or sealed")
     if offer.first_offset < known.first_offset:
         raise InvalidRequest(f"the next segment can't begin at offset {offer.first_offset}")
-    if parts.lifecycle.is_stopping:
+    if parts.lifecycle.is_shutting_down and not _is_needed_to_the_end(parts):
         raise NotLeaderOrFollower("it is stopping")
 
     space = DiskSpace.of(store.files, store.folder)
@@ -63,8 +63,16 @@ async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> b
     return _why_not_lead(parts, space) is None
 
 
+def _is_needed_to_the_end(parts: NodeParts) -> bool:
+    """Whether a node that is shutting down still follows. Once it is marked, it is only asked if no other can."""
+    is_last_resort = parts.image.is_stopping(parts.me.node_id) or parts.lifecycle.is_cluster_stopping()
+    return is_last_resort and not parts.lifecycle.is_killed
+
+
 def _why_not_lead(parts: NodeParts, space: DiskSpace) -> str | None:
-    if parts.settings.node_draining or parts.image.is_stopping(parts.me.node_id):
+    if parts.lifecycle.is_shutting_down or parts.image.is_stopping(parts.me.node_id):
+        return "it is stopping"
+    if parts.settings.node_draining:
         return "it is draining"
     if (own := parts.image.nodes.get(parts.me.node_id)) is not None and own.awaited:
         return f"it lacks {' and '.join(own.awaited)}"

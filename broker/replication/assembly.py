@@ -190,6 +190,11 @@ class ReplicationServices:
         if topic is None or partition.is_gone:
             return
 
+        has_stopped = parts.image.is_stopping(node_id) or not parts.image.is_live(node_id)
+        if has_stopped and parts.lifecycle.keeps_lost_members:
+            self._member_changes.check_later()
+            return
+
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
             self._back_off_from(node_id)
         if not self._drops.request((partition.topic_id, partition.index)):

@@ -79,7 +79,7 @@ class Drops:
         image = self._image
         topic_id, index = key
         topic = image.topics.get(topic_id)
-        if topic is None or not image.supports(Feature.DROPS) or self._parts.lifecycle.is_stopping:
+        if topic is None or not image.supports(Feature.DROPS) or self._parts.lifecycle.is_shutting_down:
             return None
 
         partition = topic.partitions[index]

@@ -237,11 +237,14 @@ class Failover:
         if me not in order and self._parts.disk.is_full():
             order.append(me)
 
-        if me not in order or self._parts.lifecycle.is_stopping:
+        lifecycle = self._parts.lifecycle
+        if me not in order or (lifecycle.is_shutting_down and not lifecycle.is_in_last_upload):
             return None
         return order.index(me)
 
     def _until_due_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
+        if self._parts.lifecycle.keeps_lost_members:
+            return RETRY_S
         if (place := self._closer_rank(key, partition)) is None:
             return LONGEST_RETRY_S
         per_rank_s = self._parts.disk.scaled_timeout_s(NEXT_CLOSER_S, steps=2) if place else 0.0

@@ -20,6 +20,7 @@ from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.rollover_reason import RolloverReason
 
 logger = logging.getLogger("walrusmq.rollovers")
 
@@ -81,7 +82,7 @@ class MemberChanges:
         led = sorted(image.partitions_led_by(parts.me.node_id), key=lambda entry: not is_internal(entry[0].name))
 
         async for topic, index, partition in parts.slicer.each(led):
-            if not image.is_live(parts.me.node_id) or parts.lifecycle.is_stopping:
+            if not image.is_live(parts.me.node_id) or parts.lifecycle.is_shutting_down:
                 return
             if partition.open.leader != parts.me.node_id or topic.id not in image.topics or image.is_fenced(partition):
                 continue
@@ -105,12 +106,20 @@ class MemberChanges:
                 known[key] = self._judge(partition, config)
 
             change, waits = known[key]
-            if change is not None and self._drops.request((topic.id, index)):
+            if change is not None and self._waits_for_majority(change):
+                self.check_later()
+            elif change is not None and self._drops.request((topic.id, index)):
                 self.check_later()  # in case the drop fails
             elif change is not None:
                 self._begin(topic.id, index, change)
             elif waits:
                 self.check_later()
+
+    def _waits_for_majority(self, change: Change) -> bool:
+        lifecycle = self._parts.lifecycle
+        if change.reason is RolloverReason.REPLICA_LOST:
+            return lifecycle.keeps_lost_members
+        return lifecycle.is_cluster_stopping()
 
     def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:
         """The change that is due, and whether one may be due later."""

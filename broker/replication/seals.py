@@ -314,7 +314,7 @@ class Seals:
         seal.accepted |= answers
         if leader != self._me.node_id and leader in answers and not answers[leader].may_lead:
             if leader not in self._rejoins.backing_off(self._parts.clock.monotonic()):
-                logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
+                logger.info("node %d won't lead a next segment: it is draining, stopping or nearly full", leader)
             self._back_off_from(leader)
 
     def _next_leader(self, seal: Seal) -> int:
@@ -348,12 +348,19 @@ class Seals:
             present=() if seal.rotates else seal.members,
             draw=self._draw(seal),
         )
+        if self._keeps_members(leader):
+            kept = [node_id for node_id in seal.members if node_id not in unable]
+            members = list(dict.fromkeys([leader, *kept, *members]))[: possible_replicas(image, partition.copies)]
         if len(members) >= needed:
             return members
 
         members = wanted_members(image, leader, needed, members, unable)
         stopping = [node.id for node in image.live_nodes if node.is_stopping and node.id not in unable]
         return list(dict.fromkeys([*members, *stopping]))[:needed]
+
+    def _keeps_members(self, leader: int) -> bool:
+        """Whether the next segment is about to lose its leader. Each member may then be needed for its failover."""
+        return self._image.is_stopping(leader) or self._parts.lifecycle.is_cluster_stopping()
 
     def _backing_off(self, seal: Seal) -> set[int]:
         """Return the nodes to avoid as next members: they failed recently, and haven't kept up with this segment."""

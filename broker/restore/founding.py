@@ -237,9 +237,10 @@ def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) ->
 
     if missing:
         logger.warning(
-            "the restore is incomplete. Segments that are missing: %d.%s Keep the folder %s. %s lists them all",
-            len(missing) - len(survey.stale),
+            "the restore is incomplete. Segments that are missing: %d.%s%s Keep the folder %s. %s lists them all",
+            len(missing) - len(survey.stale) - len(survey.unstored),
             f" Stale partitions: {len(survey.stale)}." if survey.stale else "",
+            f" Partitions without a last upload: {len(survey.unstored)}." if survey.unstored else "",
             name.folder,
             shell_commands.command("store check", str(identity.restored_from)),
         )

@@ -84,6 +84,11 @@ class Survey:
         }
         """The partitions that are older than the snapshot, by topic and index. `missing` has them too."""
 
+        self.unstored = described.unstored if described else ()
+        """See `Description.unstored`. `missing` has them too."""
+        why = "a node stopped before it could make sure of their upload"
+        self.missing += [MissingRecords(f"the latest records of {name}", why) for name in self.unstored]
+
         self.groups: list[StoredGroups] = []
         """The groups in each partition of ``__consumer_offsets``."""
         self.later_segments = 0
@@ -344,6 +349,10 @@ class Survey:
         lines = []
         if newest_ms >= 0:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
+        if self.source.description and self.source.description.is_final:
+            lines.append("the snapshot is from a clean stop of the whole cluster, which may have run again since")
+        else:
+            lines.append("the snapshot isn't from a clean stop of the whole cluster, so later records may be lost")
         if self.later_segments:
             lines.append(f"segments that were stored after the snapshot, and come back too: {self.later_segments:,}")
         if named := first_few(sorted(self._lacking_tombstones), MAX_NAMED):

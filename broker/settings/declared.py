@@ -231,8 +231,8 @@ class ClusterSettings:
         Integer(0, MAX_INT32),
         0,
         "How long a node of a cluster may keep serving after SIGTERM. In that time it drains itself, and waits until "
-        "the others have a majority and enough replicas without it. Set to 0, it stops at once. Unset, it hands its "
-        "partitions over for up to 6.5 s.",
+        "the others have a majority and enough replicas without it. Set to 0, it stops at once. Unset, it moves its "
+        "partitions for up to 6.5 s.",
     )
     feature_level_max: int | None = ours(
         Integer(1, MAX_INT32),

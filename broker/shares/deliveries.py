@@ -104,7 +104,7 @@ class Deliveries:
         partition = self._led.get(*key)
         if partition is None:
             raise self._led.why_not_led(*key)
-        if session.is_closed or self._parts.node.lifecycle.is_stopping:
+        if session.is_closed or self._parts.node.lifecycle.is_shutting_down:
             raise NotLeaderOrFollower("the session has ended, or the node is stopping")
 
         queue = self._queues.get(ShareKey(session.group_id, *key))

@@ -170,7 +170,7 @@ class LedQueue:
         """
         self.members.discard(member_id)
         lifecycle = self._parts.node.lifecycle
-        if self.state is not None and self.error is None and not (lifecycle.is_stopping or lifecycle.is_killed):
+        if self.state is not None and self.error is None and not (lifecycle.is_shutting_down or lifecycle.is_killed):
             self.state.rules = self._parts.rules.of(self.key.group_id)
             self.state.release(member_id)
             self._changed()
@@ -384,7 +384,7 @@ class LedQueue:
         failing_s = now_s - self._failing_since_s
         is_late = failing_s >= STORE_WAIT_S
 
-        if self._parts.node.lifecycle.is_stopping or (is_late and (self.error is not None or not self.members)):
+        if self._parts.node.lifecycle.is_shutting_down or (is_late and (self.error is not None or not self.members)):
             self._give_up(unknown)
             return
         if is_late:

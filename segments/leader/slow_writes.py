@@ -170,6 +170,10 @@ class SlowWrites:
         self._in_flight[partition] = writing
         return None
 
+    def is_writing(self, partition: Partition) -> bool:
+        """Whether a thread is writing a batch that the partition's log doesn't count yet."""
+        return partition in self._in_flight
+
     async def settle(self, partition: Partition) -> None:
         """Return once no write of the partition is under way."""
         if partition in self._in_flight:

@@ -99,6 +99,8 @@ def validate(
         raise _without_lease(partition, batch, now_ms)
     if origin is MARKER:
         return _validate_marker(partition, batch, now_ms)
+    if partition.lease.is_paused:
+        raise _paused(partition, batch, now_ms)
 
     size = len(batch)
     if size > partition.max_message_bytes:
@@ -204,6 +206,12 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
 def _without_lease(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
     """The error for an expired lease: another node may lead the segment by now."""
     error = NotLeaderOrFollower(f"this node can't append to {partition} until a controller answers it")
+    partition.refuse(batch, error, now_ms)
+    return error
+
+
+def _paused(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
+    error = NotLeaderOrFollower(f"{partition} takes no records, because this node or its cluster is stopping")
     partition.refuse(batch, error, now_ms)
     return error
 

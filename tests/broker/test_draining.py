@@ -14,15 +14,15 @@ from support.timing.clocks import pausable
 from support.waiting import until
 
 from walrusmq.broker.assembly import draining
+from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.runtime.disk import disk_space
 from walrusmq.segments.rollover_reason import RolloverReason
-
-pytestmark = pytest.mark.slow
 
 SETTINGS = {"drain_on_stop_ms": "1h", "replica_rejoin_ms": 1}
 
 
 @pytest.mark.parametrize("assigned", [(3, 1, 2), (3,)])
+@pytest.mark.slow
 async def test_a_node_moves_even_its_idle_partitions(tmp_path: Path, assigned: tuple[int, ...]) -> None:
     async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(*assigned, partitions=4)
@@ -30,6 +30,7 @@ async def test_a_node_moves_even_its_idle_partitions(tmp_path: Path, assigned: t
         assert {nodes.partition(index).open.leader for index in range(4)} == {1, 2}
 
 
+@pytest.mark.slow
 async def test_a_node_serves_until_the_one_that_is_down_is_back_in_sync(tmp_path: Path, caplog) -> None:
     async with replicated_topic(tmp_path, **SETTINGS | {"replica_rejoin_ms": 1500}) as nodes:
         await nodes.create(3, 1, 2)
@@ -44,6 +45,7 @@ async def test_a_node_serves_until_the_one_that_is_down_is_back_in_sync(tmp_path
         assert 2 in nodes.partition().open.members
 
 
+@pytest.mark.slow
 async def test_two_nodes_that_are_stopped_together_take_turns(tmp_path: Path, caplog) -> None:
     async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2)
@@ -56,6 +58,7 @@ async def test_two_nodes_that_are_stopped_together_take_turns(tmp_path: Path, ca
         await second
 
 
+@pytest.mark.slow
 async def test_no_node_waits_if_all_are_stopped(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2)
@@ -64,6 +67,7 @@ async def test_no_node_waits_if_all_are_stopped(tmp_path: Path) -> None:
         await until(drains.done)
 
 
+@pytest.mark.slow
 async def test_a_node_without_a_majority_doesnt_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draining, "NO_MAJORITY_S", 0.1)
     async with replicated_topic(tmp_path, lease_ms=2000, **SETTINGS) as nodes:
@@ -72,6 +76,7 @@ async def test_a_node_without_a_majority_doesnt_wait(tmp_path: Path, monkeypatch
 
 
 @pytest.mark.parametrize("pause_s", [1800, 7200])
+@pytest.mark.slow
 async def test_a_pause_neither_ends_nor_shortens_the_wait(tmp_path: Path, monkeypatch, caplog, pause_s: int) -> None:
     pause = pausable(monkeypatch)
     monkeypatch.setattr(draining, "WARN_EVERY_S", 0)
@@ -87,6 +92,7 @@ async def test_a_pause_neither_ends_nor_shortens_the_wait(tmp_path: Path, monkey
         assert 3500 < int(re.findall(r"stops anyway in (\S+) s", caplog.text)[-1]) <= 3600
 
 
+@pytest.mark.slow
 async def test_a_node_keeps_draining_after_a_pause(tmp_path: Path, monkeypatch, caplog) -> None:
     pause = pausable(monkeypatch)
     monkeypatch.setattr(draining, "NO_MAJORITY_S", 3600)
@@ -103,11 +109,12 @@ async def test_a_node_keeps_draining_after_a_pause(tmp_path: Path, monkeypatch, 
         assert nodes.partition().open.leader != 3
 
 
+@pytest.mark.slow
 async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
     tmp_path: Path, monkeypatch, caplog
 ) -> None:
     caplog.set_level(logging.INFO, "walrusmq")
-    monkeypatch.setattr(draining, "CHECK_EVERY_S", 0.05)
+    monkeypatch.setattr(controlled_shutdown, "FIRST_PAUSE_S", 0.05)
     monkeypatch.setattr(draining, "MOVE_TIMEOUT_S", 1)
     async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2, partitions=8)
@@ -118,6 +125,7 @@ async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
         assert "drained" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_the_wait_ends_with_an_error_at_its_limit(tmp_path: Path, caplog) -> None:
     async with replicated_topic(tmp_path, drain_on_stop_ms=300) as nodes:
         await nodes.pop(2).stop()
@@ -139,15 +147,11 @@ def test_a_voter_waits_only_for_a_majority_that_can_come(voters: set[int], stayi
     assert draining.is_vote_needed(1, voters, staying) == is_needed
 
 
-@pytest.mark.parametrize(
-    ("partitions", "took_s", "left_s", "plan"),
-    [
-        (8, 0.01, 5, (0.02, 8)),
-        (400, 0.06, 5, (0.04, 8)),
-        (400, 0.25, 5, (0, 20)),
-        (400, 1, 5, (0, 50)),
-        (9, 1, 0, (0, 50)),
-    ],
-)
-def test_hand_overs_rest_while_there_is_time_and_hurry_when_it_is_short(partitions, took_s, left_s, plan) -> None:
-    assert draining.plan_round(partitions, took_s, left_s) == pytest.approx(plan)
+@pytest.mark.slow
+async def test_a_drain_without_a_taker_neither_waits_nor_seals(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(draining, "MOVE_TIMEOUT_S", 3600)
+    async with replicated_topic(tmp_path, 2, **SETTINGS) as nodes:
+        await nodes.create(2, 1)
+        monkeypatch.setattr(controlled_shutdown, "willing_nodes", lambda _: [2])
+        await until(asyncio.create_task(nodes[2].drain()).done)
+        assert nodes.partition().open.id == 1

@@ -57,6 +57,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
     facts |= {f"value of {name}": value.text for name, value in image.cluster_values.items()}
     facts |= {f"node {node.id} awaits": node.awaited for node in image.nodes.values() if node.awaited}
     facts |= {f"node {node.id} is stopping": True for node in image.nodes.values() if node.is_stopping}
+    facts |= {f"node {node.id} has uploaded": True for node in image.nodes.values() if node.has_uploaded}
     if image.store.snapshot_index:
         facts["store_snapshot_index"] = image.store.snapshot_index
     for topic in image.topics.values():

@@ -377,7 +377,7 @@ async def test_no_merge_comes_between_a_shutdowns_last_upload_and_its_snapshot(t
     written = [b"a", b"b", b"c", b"d", b"open"]
     async with tailing(tmp_path, bucket, **rarely) as old, await Wire.to(old) as wire:
         await configure(old, cleanup_policy="compact")
-        at_work, store_all = old.partitions.cleaner._is_at_work, old.object_store.backlog.store_all
+        at_work, store_last = old.partitions.cleaner._is_at_work, old.object_store.snapshots.store_last
         await at_work.acquire()
         for value in written:
             await put_batch(wire, encode_batch([Record(0, 1000, value, value)]))
@@ -386,15 +386,14 @@ async def test_no_merge_comes_between_a_shutdowns_last_upload_and_its_snapshot(t
             if value == b"c":
                 await old.object_store.snapshots.store_last()
 
-        async def store_all_and_let_the_cleaner_run():
-            await store_all()
+        async def let_the_cleaner_run_first(*given, **named):
             hold_uploads(monkeypatch, lambda _: True)
             at_work.release()
             async with at_work:
-                pass
+                return await store_last(*given, **named)
 
         monkeypatch.setattr(merging, "MIN_PIECES", 3)
-        monkeypatch.setattr(old.object_store.backlog, "store_all", store_all_and_let_the_cleaner_run)
+        monkeypatch.setattr(old.object_store.snapshots, "store_last", let_the_cleaner_run_first)
         await old.stop()
     async with restored(tmp_path, bucket) as new:
         assert await values(new) == written
@@ -407,8 +406,8 @@ async def test_many_partitions_share_a_command(tmp_path, bucket, monkeypatch):
         node.image.subscribe(lambda change: commands.append(type(change.command)))
         for index in range(20):
             await put([node], "t", b"a", partition=index)
-        await node.object_store.backlog.store_all()
-        assert all(tails(node, index) for index in range(20))
+        await node.object_store.backlog.hurry()
+        await until(lambda: all(tails(node, index) for index in range(20)))
         assert commands.count(RecordTails) == 1
 
 

@@ -66,3 +66,17 @@ async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_
             first.coordinator._follow(MetadataChange(first.image.applied_index, ImageReplaced()))
             await loaded(first)
             assert await committed(to_first, "g") == (8, "")
+
+
+@pytest.mark.parametrize(
+    ("partitions", "took_s", "left_s", "plan"),
+    [
+        (8, 0.01, 5, (0.02, 8)),
+        (400, 0.06, 5, (0.04, 8)),
+        (400, 0.25, 5, (0, 20)),
+        (400, 1, 5, (0, 50)),
+        (9, 1, 0, (0, 50)),
+    ],
+)
+def test_moves_rest_while_there_is_time_and_hurry_when_it_is_short(partitions, took_s, left_s, plan) -> None:
+    assert controlled_shutdown.plan_round(partitions, took_s, left_s) == pytest.approx(plan)

@@ -1,32 +1,37 @@
-"""An open segment drops a follower without a seal, and a node leaves before it stops."""
+"""An open segment drops a follower without a seal, and a stopping node gives up its segments."""
 
 from __future__ import annotations
 
 import asyncio
+import shutil
 from pathlib import Path
 
 import pytest
+from support.disks.crash_disk import CrashDisk
 from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker import node
-from walrusmq.broker.assembly import draining
+from walrusmq.broker.assembly import stopping
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RemoveNode
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.partitions import controlled_shutdown, moves
 from walrusmq.broker.repair.replica_reads import ReplicaReads
+from walrusmq.broker.replication import drops
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.segments.log.partition_folder import LOG
-
-pytestmark = pytest.mark.slow
+from walrusmq.segments.log_config import LogConfig
 
 
 @pytest.fixture(autouse=True)
-def patient_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "LEAVE_S", PATIENCE_S)
-    monkeypatch.setattr(draining, "HAND_OVER_S", PATIENCE_S)
+def patient_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node, "STOPPING_S", PATIENCE_S)
+    monkeypatch.setattr(stopping, "DROPS_S", PATIENCE_S)
+    monkeypatch.setattr(controlled_shutdown, "ROUND_S", PATIENCE_S)
 
 
+@pytest.mark.slow
 async def test_a_killed_follower_costs_no_rollover_and_later_copies_only_what_it_has_missed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -57,6 +62,7 @@ async def test_a_killed_follower_costs_no_rollover_and_later_copies_only_what_it
         assert min(positions) == prefix_bytes
 
 
+@pytest.mark.slow
 async def test_removing_a_dropped_node_makes_no_coordinator_load_again(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:
         first = nodes[1]
@@ -73,6 +79,7 @@ async def test_removing_a_dropped_node_makes_no_coordinator_load_again(tmp_path:
         assert shards.find("g") is shard
 
 
+@pytest.mark.slow
 async def test_a_restore_of_nodes_that_stopped_in_turn_sets_no_prefix_aside(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(1, 2, 3, retention_ms="-1")
@@ -89,6 +96,7 @@ async def test_a_restore_of_nodes_that_stopped_in_turn_sets_no_prefix_aside(tmp_
         assert not nodes[3].store.names_set_aside()
 
 
+@pytest.mark.slow
 async def test_no_drop_goes_below_min_insync_replicas(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3, min_insync_replicas="3")
@@ -102,29 +110,31 @@ async def test_no_drop_goes_below_min_insync_replicas(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("given", [{}, {"drain_on_stop_ms": "1h"}])
-@pytest.mark.parametrize("leaver", [1, 3])
-async def test_a_node_leaves_all_segments_while_it_serves_and_only_those_that_it_led_roll_over(
-    tmp_path: Path, leaver: int, given: dict[str, str]
+@pytest.mark.parametrize("stopped", [1, 3])
+@pytest.mark.slow
+async def test_a_node_gives_up_all_segments_while_it_serves_and_only_those_that_it_led_roll_over(
+    tmp_path: Path, stopped: int, given: dict[str, str]
 ) -> None:
     async with replicated_topic(tmp_path, replica_rejoin_ms=1, **given) as nodes:
         await nodes.create(partitions=6, retention_ms="-1")
         await nodes.put(b"before")
-        expected_ids = [1 + (nodes.partition(index).open.leader == leaver) for index in range(6)]
+        expected_ids = [1 + (nodes.partition(index).open.leader == stopped) for index in range(6)]
 
-        await nodes[leaver].drain()
-        assert nodes[leaver].lifecycle.is_serving
-        assert not any(leaver in nodes.partition(index).open.members for index in range(6))
+        await nodes[stopped].drain()
+        assert nodes[stopped].lifecycle.is_serving
+        assert not any(stopped in nodes.partition(index).open.members for index in range(6))
 
-        await nodes.pop(leaver).stop()
+        await nodes.pop(stopped).stop()
         await nodes.put(b"after")
         assert [nodes.partition(index).open.id for index in range(6)] == expected_ids
 
-        await nodes.start(leaver)
+        await nodes.start(stopped)
         await nodes.has_members(1, 2, 3)
         assert await nodes.read() == {0: b"before", 1: b"after"}
 
 
-async def test_a_node_that_has_just_restarted_stands_in_for_the_next_that_leaves(tmp_path: Path) -> None:
+@pytest.mark.slow
+async def test_a_node_that_has_just_restarted_stands_in_for_the_next_that_stops(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path, replica_rejoin_ms="1h") as nodes:
         await nodes.create(1, 2, 3)
         await nodes[2].drain()
@@ -137,6 +147,7 @@ async def test_a_node_that_has_just_restarted_stands_in_for_the_next_that_leaves
 
 
 @pytest.mark.parametrize("given", [{"drain_on_stop_ms": 0}, {"feature_level_max": 8}])
+@pytest.mark.slow
 async def test_a_node_stops_at_once_if_it_is_told_to_or_may_be_rolled_back(
     tmp_path: Path, given: dict[str, int]
 ) -> None:
@@ -150,18 +161,77 @@ async def test_a_node_stops_at_once_if_it_is_told_to_or_may_be_rolled_back(
         assert bool(nodes.partition().open.dropped_members) == ("feature_level_max" not in given)
 
 
-async def test_a_node_doesnt_leave_if_the_rest_has_no_majority(tmp_path: Path) -> None:
-    async with replicated_topic(tmp_path) as nodes:
-        await nodes.pop(2).stop()
-        await until(lambda: not nodes[3].image.is_live(2))
-        await nodes[3].drain()
-        assert not nodes[3].image.is_stopping(3)
-
-
+@pytest.mark.slow
 async def test_a_node_stops_when_its_time_is_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
-    monkeypatch.setattr(node, "LEAVE_S", 0.2)
-    monkeypatch.setattr(draining.Drain, "_hand_over", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(node, "STOPPING_S", 0.2)
+    monkeypatch.setattr(controlled_shutdown.PartitionMover, "_move_in_rounds", lambda *_: asyncio.Event().wait())
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(3, 1, 2)
         await nodes[3].drain()
         assert "although it still leads partitions" in caplog.text
+
+
+async def test_more_drops_than_fit_into_a_command_are_all_proposed(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(drops, "MAX_DROPS", 1)
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(1, 2, 3, partitions=3)
+        replication = nodes[1].partitions.replication()
+        await replication._member_changes.stop()  # it would request them again
+        await nodes.kill(3)
+        await until(lambda: not nodes[1].image.is_live(3))
+
+        topic_id = nodes[1].image.topics_by_name["t"].id
+        assert all(replication._drops.request((topic_id, index)) for index in range(3))
+        await until(lambda: nodes[1].metrics.follower_drops == 3)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+async def test_a_drop_raises_the_high_watermark_unless_the_segment_is_stopped(tmp_path: Path, is_stopped: bool) -> None:
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(1, 2, 3)
+        nodes.deafen(3)
+        sending = asyncio.create_task(nodes.send(b"a"))
+        partition = nodes[1].led.get("t", 0)
+        await until(lambda: partition.log.synced_offset == 1 and partition.followers._acknowledged[2][0] == 1)
+
+        if is_stopped:
+            partition.stop()
+        partition.followers.drop(3)
+        assert (partition.high_watermark, partition.followers.lost) == ((0, {3}) if is_stopped else (1, set()))
+
+        sending.cancel()
+        await asyncio.wait([sending])
+        await nodes.kill(1, 2, 3)
+
+
+async def test_a_dropped_followers_records_survive_the_loss_of_both_members(tmp_path: Path, caplog) -> None:
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await nodes.put(b"on three nodes")
+        await nodes.pop(3).stop()
+        await nodes.put(b"on two nodes")
+        await nodes.kill(1, 2)
+
+        for node_id in (1, 2):
+            shutil.rmtree(tmp_path / str(node_id) / "topics")
+            nodes.disks[node_id] = CrashDisk(tmp_path / str(node_id))
+        await nodes.start(1, 3)
+        await nodes.start(2)
+        await nodes.has_members(1, 2, 3)
+
+        offset = await nodes.put(b"after a gap")
+        assert offset > 1
+        assert await nodes.read() == {0: b"on three nodes", offset: b"after a gap"}
+        assert "t-0 may have lost records from offset 1 on" in caplog.text
+
+
+def test_a_reader_on_a_follower_prevents_drops_only_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+    known = moves.Moves()
+    assert not known.may_strand_readers(LogConfig())
+
+    known.note_rack_reader()
+    assert known.may_strand_readers(LogConfig())
+
+    later_s = moves.perf_counter() + moves.RACK_READER_S + 1
+    monkeypatch.setattr(moves, "perf_counter", lambda: later_s)
+    assert not known.may_strand_readers(LogConfig())

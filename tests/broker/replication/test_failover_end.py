@@ -2,7 +2,15 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.broker.replication.failover_end import End, Members, has_acknowledged, safe_end, why_waiting
+from walrusmq.broker.replication.failover_end import (
+    End,
+    Members,
+    dropped_to_ask,
+    has_acknowledged,
+    longest_end,
+    safe_end,
+    why_waiting,
+)
 
 ALL = (1, 2, 3)
 
@@ -59,3 +67,21 @@ def test_the_way_out_is_named_only_for_a_node_that_is_down():
     assert "waits for node 1, 3. Start it" in why_waiting(members(running=[2]), [2])
     assert "waits for node 3. That node is up" in why_waiting(members(running=[2, 3]), [2])
     assert "can't read its replica" in why_waiting(members(running=[2, 3]), [2], unable=[3])
+
+
+@pytest.mark.parametrize(
+    ("members", "may_lack_records", "asked"),
+    [
+        pytest.param(members([1], []), False, [], id="a witness has everything"),
+        pytest.param(members([], [1]), False, [], id="so has a trusted member"),
+        pytest.param(members([], [1]), True, [4], id="an unclean election"),
+        pytest.param(members([], [2]), False, [4], id="those that answer have lost power"),
+    ],
+)
+def test_a_dropped_follower_is_asked_only_if_it_may_have_more(members, may_lack_records, asked):
+    assert list(dropped_to_ask(members._replace(dropped=[4]), [1], End(1, 0, may_lack_records))) == asked
+
+
+def test_a_dropped_follower_only_extends_an_end_and_keeps_its_gap():
+    assert longest_end(End(1, 10, True), {4: 5, 5: 10}) == End(1, 10, True)
+    assert longest_end(End(1, 10, True), {4: 30, 5: 20}) == End(4, 30, True)

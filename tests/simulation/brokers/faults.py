@@ -16,7 +16,7 @@ from simulation.events import US_PER_MS, US_PER_S
 
 from walrusmq.broker.metadata.commands import DropFollowers
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.node import LEAVE_S, Node
+from walrusmq.broker.node import STOPPING_S, Node
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class Faults:
             self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
             self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
             self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.reassign: 2, self.remove: 1, self.deafen: 3,
-            self.delay_proposals: 3, self._world.sick_disks.sicken_disk: 3, self.leave: 3,
+            self.delay_proposals: 3, self._world.sick_disks.sicken_disk: 3, self.terminate: 3,
         }  # fmt: skip
         damage = self._world.bit_rot.begin() or (self._world.damage.begin() if self._world.plan.has_damage else {})
         if damage:
@@ -155,9 +155,9 @@ class Faults:
         machine.stop(duration_us)
         self._until(duration_us, lambda: None)
 
-    def leave(self, machine: Machine, duration_us: int) -> None:
-        machine.leave(duration_us)
-        self._until(duration_us + int(LEAVE_S * US_PER_S), lambda: None)
+    def terminate(self, machine: Machine, duration_us: int) -> None:
+        machine.terminate(duration_us)
+        self._until(duration_us + int(STOPPING_S * US_PER_S), lambda: None)
 
     def cut_power(self, machine: Machine, duration_us: int) -> None:
         machine.lose_power()

@@ -145,16 +145,16 @@ class Machine:
             self.note("is told to stop")
             self.process.create_task(self._stop(self.node, down_us), name="stopping")
 
-    def leave(self, down_us: int) -> None:
-        """Like `stop`, after the hand-over that SIGTERM begins."""
+    def terminate(self, down_us: int) -> None:
+        """Like `stop`, after the moves that SIGTERM begins."""
 
-        async def leave(node: Node) -> None:
+        async def terminate(node: Node) -> None:
             await node.drain()
             await self._stop(node, down_us)
 
         if self.node is not None and self.is_serving:
-            self.note("is told to leave")
-            self.process.create_task(leave(self.node), name="leaving")
+            self.note("gets SIGTERM")
+            self.process.create_task(terminate(self.node), name="terminating")
 
     def kill(self, what: str = "is killed") -> None:
         """End the process at once. The kernel closes its sockets, and keeps what it wrote."""

@@ -45,6 +45,7 @@ no_clients_left = ShortWaits(
     {
         "walrusmq.broker.partitions.controlled_shutdown.FORWARD_S": 0.0,
         "walrusmq.broker.partitions.controlled_shutdown.REDIRECT_S": 0.0,
+        "walrusmq.broker.assembly.stopping.STOPPING_TOGETHER_S": 0.0,
     }
 )
 """For the end of a cluster, whose nodes would go on serving while their clients move."""
@@ -52,6 +53,7 @@ no_clients_left = ShortWaits(
 no_majority_left = ShortWaits(
     {
         "walrusmq.broker.partitions.controlled_shutdown.ROLLOVERS_S": MOMENT_S,
+        "walrusmq.broker.assembly.stopping.MARK_S": MOMENT_S,
         "walrusmq.broker.node.ROLLOVERS_GRACE_S": MOMENT_S,
         "walrusmq.broker.node.LEAVE_TIMEOUT_S": MOMENT_S,
         "walrusmq.broker.settings.store_settings.STORE_STOP_S": LAST_SNAPSHOT_S + MOMENT_S,

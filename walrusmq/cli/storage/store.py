@@ -84,9 +84,11 @@ def _print(checked: CheckResult, snapshot_url: str) -> None:
         tell(f"keep the folder {checked.old_folder}: {checked.why_needed}")
     if checked.corrupt_snapshot:
         tell(f"a restore would lack the latest changes, since this snapshot can't be read: {checked.corrupt_snapshot}")
-    if survey.missing:
-        tell(f"a restore would lack {counted(len(survey.missing), 'segment')}")
-    elif not checked.corrupt_snapshot:
+    if segments := len(survey.missing) - len(survey.unstored):
+        tell(f"a restore would lack {counted(segments, 'segment')}")
+    if survey.unstored:
+        tell("a last upload is incomplete: keep the nodes' disks, start the cluster, and stop it again")
+    if not (survey.missing or checked.corrupt_snapshot):
         tell("all objects are intact")
 
 

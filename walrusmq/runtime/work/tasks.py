@@ -32,6 +32,21 @@ async def end_task(task: asyncio.Task[Any] | None) -> None:
             await task
 
 
+async def first_of(*work: Coroutine[Any, Any, None]) -> None:
+    """Run the coroutines until one has ended, and cancel the others. Raises that one's error."""
+    tasks = [asyncio.create_task(coroutine) for coroutine in work]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+
+    for outcome in outcomes:
+        if isinstance(outcome, Exception):
+            raise outcome
+
+
 async def shielded(future: asyncio.Future[T]) -> T:
     """Wait for a future's result. Cancelling the caller doesn't cancel the future.
 

@@ -1,4 +1,4 @@
-"""Scenarios in which an open segment drops a follower, or a node leaves before it stops."""
+"""Scenarios in which an open segment drops a follower, or a node stops."""
 
 from __future__ import annotations
 
@@ -118,9 +118,9 @@ def the_leader_learns_of_a_drop_from_a_snapshot(scene: Scene) -> None:
 
 
 @scenario(**THREE)
-def all_nodes_are_told_to_leave_together(scene: Scene) -> None:
+def all_nodes_are_told_to_stop_together(scene: Scene) -> None:
     for machine in reversed(scene.machines):
-        machine.leave(LONG_US)
+        machine.terminate(LONG_US)
         scene.wait(30)
     scene.wait(100)
     expect(all(machine.node is None or machine.node.is_stopping for machine in scene.machines), "a node still waits")
@@ -136,12 +136,12 @@ def a_second_fault_strikes_during_or_after_a_drop(scene: Scene) -> None:
     scene.keep_writing(IdempotentProducer(scene, "steady", scene.where))
     scene.wait(chance.randrange(50, 150))
 
-    first = chance.choice([faults.kill, faults.leave])  # a silent follower counts as lagging, and rolls over
+    first = chance.choice([faults.kill, faults.terminate])  # a silent follower counts as lagging, and rolls over
     first(chance.choice(scene.machines[:2]), 3 * US_PER_S)
     scene.until(lambda: scene.statistics.drops_proposed)
     scene.run_for(int(chance.choice([0, 3_000, 15_000, 500_000]) * chance.random()))
 
-    stops = [faults.kill, faults.leave, faults.cut_power, faults.cut_all_power, faults.die_at_work]
+    stops = [faults.kill, faults.terminate, faults.cut_power, faults.cut_all_power, faults.die_at_work]
     delays = [faults.freeze, faults.isolate, faults.deafen, faults.reset, faults.stall_disk]
     second = chance.choice(stops + delays)
     duration_us = chance.randrange(3 * US_PER_S // 2)

@@ -1,0 +1,136 @@
+"""A stopping node moves its partitions only if a majority stays, and the others say what they miss."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import pytest
+from support.metadata.made_up_images import image_with
+from support.nodes.embedded import Wire, batch_of, produce
+from support.nodes.replicated_topic import replicated_topic
+from support.timing.futile_waits import no_clients_left
+from support.waiting import PATIENCE_S, until
+
+from walrusmq.broker import node as node_module
+from walrusmq.broker.assembly import stopping
+from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
+from walrusmq.broker.metadata.commands import RolloverSegment
+from walrusmq.broker.partitions import controlled_shutdown
+from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas
+from walrusmq.segments.rollover_reason import RolloverReason
+
+
+@pytest.fixture(autouse=True)
+def patient_stops(monkeypatch):
+    monkeypatch.setattr(node_module, "STOPPING_S", PATIENCE_S)
+    monkeypatch.setattr(stopping, "MARK_S", PATIENCE_S)
+    monkeypatch.setattr(controlled_shutdown, "ROUND_S", PATIENCE_S)
+    with no_clients_left():
+        yield
+
+
+async def test_the_partitions_that_were_written_last_move_first_and_clients_are_redirected(tmp_path, monkeypatch):
+    monkeypatch.setattr(controlled_shutdown, "SMALLEST_ROUND", 1)
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(2, 1, partitions=3)
+        async with await Wire.to(nodes[2]) as wire:
+            for index in (2, 1):
+                await wire.ask(produce("t", batch_of(b"a"), partition=index), 9)
+
+        commands = []
+        nodes[2].image.subscribe(lambda change: commands.append(change.command))
+        await nodes[2].drain()
+
+        assert [each.partition for each in commands if isinstance(each, RolloverSegment)] == [1, 2, 0]
+        assert nodes[2].led.moves.is_redirecting
+
+
+@pytest.mark.parametrize("assigned", [(1, 2), (2, 1)])
+async def test_a_stop_that_ends_the_majority_changes_neither_leaders_nor_members(tmp_path, assigned):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(*assigned)
+        await nodes.put(b"a")
+        await nodes[1].drain()
+        await until(nodes[2].lifecycle.is_cluster_stopping)
+
+        await nodes[2].partitions.replication()._member_changes._check_all(None)
+        assert not nodes[2].rollovers._running
+        await nodes[2].drain()
+        assert nodes.partition().open.id == 1
+
+        await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), RolloverReason.MANUAL)
+        assert nodes.partition().open.members == assigned
+
+        voter = nodes.pop(1)
+        await voter.stop()
+        assert voter.image.is_live(1)
+
+
+async def test_older_nodes_arent_told_of_a_stop_that_ends_the_majority(tmp_path):
+    async with replicated_topic(tmp_path, 2, feature_level_max=9) as nodes:
+        await nodes.create(1, 2)
+        await nodes.put(b"a")
+        voter = nodes.pop(1)
+        await voter.drain()
+        await voter.stop()
+        assert (voter.image.is_stopping(1), nodes.partition().open.id) == (False, 1)
+
+
+async def test_a_node_that_exits_first_stays_a_member_until_a_majority_is_back(tmp_path):
+    async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
+        await nodes.create(3, 1, 2)
+        await nodes.put(b"a")
+        await asyncio.gather(*(nodes[node_id]._stopping().mark() for node_id in (2, 3)))
+        await nodes.kill(3)
+        await until(lambda: not any(node.image.is_live(3) for node in nodes.values()))
+
+        key = nodes[1].image.topics_by_name["t"].id, 0
+        await nodes[1].partitions.replication().failover._try_closing(key, 1, since_s=0)
+        assert nodes.partition().open.id == 1
+
+        await nodes.pop(2).stop()
+        await nodes.start(3)
+        await nodes.has_members(1, 3)
+        assert await nodes.read() == {0: b"a"}
+
+
+@pytest.mark.slow
+async def test_a_restarted_majority_names_the_node_that_it_waits_for(tmp_path, caplog):
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes.pop(3).stop()
+        await nodes.has_members(1, 2)
+        await nodes.pop(2).stop()
+        await nodes.pop(1).stop()
+
+        await nodes.start(1, 3)
+        line = "the cluster waits for node 2, which may have the newest records of 1 partition without a leader"
+        await until(lambda: all(f"warning: {line}" in each.monitoring.readiness.warnings() for each in nodes.values()))
+        assert line in caplog.text
+
+        await nodes.start(2)
+        await until(lambda: not nodes[1].monitoring.readiness.warnings())
+
+
+async def test_a_compaction_that_meets_a_stopping_node_logs_no_error(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "walrusmq.cleaner")
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(1)
+
+        def level_of(error):
+            with nodes[1].partitions.cleaner._retrying(nodes[1].led.get("t", 0), set()):
+                raise error
+            return caplog.records[-1].levelname
+
+        assert level_of(NotEnoughReplicas("refused")) == "ERROR"
+        await nodes[2].drain()
+        await until(lambda: nodes[1].image.is_stopping(2))
+        assert (level_of(NotEnoughReplicas("refused")), level_of(KafkaStorageError("bad"))) == ("INFO", "ERROR")
+
+
+@pytest.mark.parametrize(("holder", "in_sync"), [(2, [1]), (3, [])])
+def test_a_single_replica_is_under_replicated_while_some_records_are_out_of_reach(holder, in_sync):
+    image = image_with(members=(1,), copies=1, sealed=[(1,), (holder,)], dead=[3])
+    placement = Placements(image).of(image.topics_by_name["t"].partitions[0])
+    assert (placement.leader_id, placement.replica_nodes, placement.isr_nodes) == (1, [1], in_sync)

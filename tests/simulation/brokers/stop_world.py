@@ -1,0 +1,339 @@
+"""A busy cluster is stopped cleanly, in a seeded order. It is then restored, and a majority of it is started again."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from typing import Any, NamedTuple
+
+from simulation.brokers.machine import Machine
+from simulation.brokers.mistakes import Edit, planted
+from simulation.brokers.store_users import Cluster, User
+from simulation.brokers.store_world import COMMITTED, URL, Plot, StoreWorld
+from simulation.brokers.wire import Unanswered
+from simulation.brokers.world import STARTS
+from simulation.events import US_PER_S
+from simulation.violations import Violation
+
+from walrusmq.broker.assembly.last_upload import EVERYTHING, TRANSACTIONS
+from walrusmq.broker.metadata.members import usual_min_insync
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.protocol.messages.create_topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+
+WHOLE = "a clean stop stores everything, and raises no alarm"
+NAMED = "a node and the restore name what the store lacks"
+AVAILABLE = "a clean stop leaves as much available as a kill"
+QUICK = "a stop takes less than ten seconds"
+RESUMES = "a cluster that regains its majority takes records"
+
+NEVER_US = 3_600 * US_PER_S
+TOGETHER_S = 0.01
+IN_TURN = -1.0
+"""As a gap: the nodes before have exited, and the others have noticed."""
+GROUP = "readers"
+
+
+class Stops(NamedTuple):
+    """The nodes in the order of their signals, and the seconds before each signal but the first."""
+
+    order: tuple[int, ...]
+    gaps_s: tuple[float, ...] = ()
+    trouble: str = ""
+    """With "return" or "kill", the first node starts again or is killed. The store may "hang", or "refuse" tails."""
+    given: tuple[tuple[str, int], ...] = ()
+    store_delay_s: float = 0.005
+
+
+class _Lines(logging.Handler):
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.text = ""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.text += f"{record.getMessage()}\n"
+
+    def having(self, part: str) -> str:
+        return "\n".join(line for line in self.text.splitlines() if part in line)
+
+
+class StopWorld(StoreWorld):
+    """One seed. Nothing is uploaded before the stops, so that everything depends on them."""
+
+    option = " --stops"
+
+    def __init__(self, seed: int, *, stops: Stops | None = None, **more: Any) -> None:
+        super().__init__(seed, **more)
+        self.stops = stops or self._draw_stops()
+        self.plot = Plot((), len(self.stops.order), local_retention_bytes=None, segment_entries=1_000)
+        self._topics: list[Cluster] = []
+        self._committed = 0
+        self._lines = _Lines()
+        self._told_us: dict[Machine, int] = {}
+        self._voters: set[int] = set()
+        self._members: dict[tuple[bytes, int], tuple[int, ...]] = {}
+        """The open segments' members just before the signals that ended the majority, if the cluster was calm then."""
+
+    def _draw_stops(self) -> Stops:
+        chance = self.random("stops")
+        nodes = chance.choice([1, 2, 2, 3, 3, 3, 3, 5])
+        gaps_s = chance.choice([[0, TOGETHER_S], [IN_TURN], [0, 0.05, 0.12, 0.3, 0.7, IN_TURN]])
+        settings = [("drain.on.stop.ms", 0), ("drain.on.stop.ms", 1_500), ("feature.level.max", 9)]
+        return Stops(
+            order=tuple(chance.sample(range(1, nodes + 1), nodes)),
+            gaps_s=tuple(chance.choices(gaps_s, k=nodes - 1)),
+            trouble=chance.choice(["", "", "", "hang", "refuse", *(["return", "return", "kill"] if nodes > 1 else [])]),
+            given=(chance.choice(settings),) if chance.random() < 0.4 else (),
+            store_delay_s=chance.choice([0.005, 0.03]),
+        )
+
+    def settings(self, machine: Machine) -> dict[str, object]:
+        rarely = {"remote.snapshot.interval.ms": 300_000, "remote.storage.upload.ms": 300_000}
+        calm = {"offsets.topic.num.partitions": 1, "auto.leader.rebalance.enable": False}
+        return super().settings(machine) | rarely | calm | dict(self.stops.given)
+
+    def _found_cluster(self) -> None:
+        self.trace.note("world", str(self.stops))
+        logging.getLogger("walrusmq").addHandler(self._lines)
+        self.clusters.append(cluster := Cluster([]))
+        for _ in self.stops.order:
+            self._add_machine(cluster).start()
+            self.run_until(self._not_serving, STARTS, 10_000)
+
+        core = cluster.machines[0].node.log.core
+        self.run_until(lambda: len(core.configuration.voters) < self.plot.nodes > 2, STARTS)
+        self._voters = set(core.configuration.voters)
+        self._do(self._create_topics(cluster))
+        self.run_until(lambda: not self._snapshots(cluster), STARTS)
+
+    async def _create_topics(self, cluster: Cluster) -> None:
+        """Topics that rotate move before a stop. A pinned one with a single replica stays on its node."""
+        user = User(self, cluster)
+        only_nodes = {"single": self._chance.choice(self.stops.order), "pinned": self.stops.order[0]}
+        only_nodes["last"] = self.stops.order[-1]
+        for name in ("a", "b", "c", *only_nodes):
+            topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1)
+            if name in only_nodes:
+                topic.assignments = [CreatableReplicaAssignment(partition_index=0, broker_ids=[only_nodes[name]])]
+                rotation = "off" if name == "pinned" else "on"
+                topic.configs = [CreatableTopicConfig(name="walrus.rotation", value=rotation)]
+            else:
+                topic.num_partitions = 1
+
+            await user.ask_any(CreateTopicsRequest(topics=[topic], timeout_ms=2_000), 7)
+            self._topics.append(Cluster(cluster.machines, name))
+
+    async def _repeat(self, work: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            await work()
+            await asyncio.sleep(self._chance.uniform(0, 0.2))
+
+    async def _commit(self, user: User) -> None:
+        """The commits are numbered in their metadata, since a restore may lower their offsets."""
+        for number in count(1):
+            partition = OffsetCommitRequestPartition(committed_offset=0, committed_metadata=str(number))
+            topics = [OffsetCommitRequestTopic(name="a", partitions=[partition])]
+            found = await user.ask_any(FindCoordinatorRequest(key=GROUP), 3)
+            with suppress(Unanswered):
+                if not found.error_code:
+                    answer = await user.ask(found.host, OffsetCommitRequest(group_id=GROUP, topics=topics), 8)
+                    self._committed = self._committed if answer.topics[0].partitions[0].error_code else number
+            await asyncio.sleep(0.1)
+
+    def turmoil(self) -> None:
+        work = [partial(User(self, topic).write, 1) for topic in self._topics]
+        work += [partial(User(self, topic).transact, (True, True, False)) for topic in self._topics[:2]]
+        work.append(partial(self._commit, User(self, self._topics[0])))
+        clients = [self.spawn(self._repeat(each)) for each in work]
+        self._pause(self._chance.uniform(1, 2))
+
+        trouble = self.stops.trouble
+        self.statistics.faults[trouble or "only stops"] += 1
+        self.bucket.delay_s = 3_600 if trouble == "hang" else self.stops.store_delay_s
+        self.bucket.refused = "/tails/" if trouble == "refuse" else ""
+        if trouble == "return":
+            self._lose_and_regain_majority()
+        self._stop_all()
+
+        for client in clients:
+            self.clients.process.enter(client.cancel)
+        self.bucket.delay_s = 0.005
+        self.bucket.refused = ""
+
+    def _signal(self, machine: Machine) -> None:
+        self._told_us[machine] = self.events.now_us
+        machine.terminate(NEVER_US)
+
+    def _await_exits(self) -> None:
+        while running := [machine for machine in self._told_us if machine.node]:
+            if late := [machine for machine in running if self.events.now_us - self._told_us[machine] > 10 * US_PER_S]:
+                raise Violation(QUICK, f"{late} still runs")
+            self._pause(0.05)
+        self._told_us.clear()
+
+    def _lose_and_regain_majority(self) -> None:
+        """The first node returns at about the time of the stop that ends the majority."""
+        *earlier, last = (self.machine_of(node_id) for node_id in self.stops.order[: (self.plot.nodes + 1) // 2])
+        for machine in earlier:
+            self._signal(machine)
+            self._await_exits()
+
+        self._signal(last)
+        self._pause(self._chance.uniform(0, 0.5))
+        for machine in earlier[:1]:
+            machine.start()
+        self._await_exits()
+
+        for machine in self.machines:
+            machine.start()
+        self.run_until(self._not_serving, STARTS)
+        for topic in self._topics:
+            self._do(User(self, topic).write(1), RESUMES)
+        self._pause(2)
+
+    def _stop_all(self) -> None:
+        staying = set(self._voters)
+        for place, (node_id, gap_s) in enumerate(zip(self.stops.order, (IN_TURN, *self.stops.gaps_s), strict=True)):
+            if gap_s == IN_TURN:
+                self._await_exits()
+            self._pause(bool(place) if gap_s == IN_TURN else gap_s)
+
+            if 2 * len(staying) > len(self._voters) and not 0 <= gap_s <= TOGETHER_S:
+                partitions = self.clusters[0].image.partitions() if gap_s == IN_TURN else ()
+                self._members = {(topic.id, index): each.open.members for topic, index, each in partitions}
+
+            staying.discard(node_id)
+            if self.stops.trouble == "kill" and not place:
+                self.machine_of(node_id).kill()
+            else:
+                self._signal(self.machine_of(node_id))
+        self._await_exits()
+
+    def _calm(self) -> None:
+        restored = self._add_machine(Cluster([], given={"restore": URL}))
+        restored.start()
+        self.run_until(lambda: not restored.is_serving, STARTS)
+        self._check_reports(self._find_losses(restored))
+        restored.kill()
+
+        # A drain moves partitions on purpose, and the end of a killed node's session starts failovers.
+        if self._members and self.stops.trouble != "kill" and not dict(self.stops.given).get("drain.on.stop.ms"):
+            self._check_restart()
+        self.run_for(0)
+
+    def _find_losses(self, restored: Machine) -> list[str]:
+        node = restored.node
+        lost = []
+        for topic in self._topics:
+            found: set[bytes] = set()
+            if topic.topic in node.image.topics_by_name:
+                self._do(User(self, Cluster([restored], topic.topic)).read(found))
+            self.statistics.records_read += len(found)
+            if strange := found - topic.known:
+                raise Violation(COMMITTED, f"the restore serves {sorted(strange)}")
+            if topic.owed - found:
+                lost.append(f"{topic.topic}-0")
+
+        number = 0
+        if OFFSETS_TOPIC in node.image.topics_by_name:
+            self.run_until(lambda: node.coordinator.is_loading, STARTS)
+            offsets = node.coordinator.shard(GROUP).get_committed_offsets(GROUP)
+            number = int(offsets["a"][0].metadata) if offsets else 0
+        return lost + [f"{OFFSETS_TOPIC}-0"] * (number < self._committed)
+
+    def _check_reports(self, lost: list[str]) -> None:
+        trouble = self.stops.trouble
+        errors = self._lines.having("keep the disks")
+        left_out = self._lines.having("left out")
+        is_held_back = "feature.level.max" in dict(self.stops.given)
+        if trouble in ("", "return") and not is_held_back and (lost or errors or left_out):
+            raise Violation(WHOLE, f"lost: {lost}\n{errors}\n{left_out}")
+        if trouble == "kill" and is_held_back:
+            return  # at that level, no node speaks for another
+
+        is_vague = (trouble == "hang" or is_held_back) and self._lines.having("isn't from a clean stop")
+        for name in lost:
+            names = (name, EVERYTHING, TRANSACTIONS) if name in ("a-0", "b-0") else (name, EVERYTHING)
+            if not any(each in errors for each in names) or not (is_vague or any(each in left_out for each in names)):
+                raise Violation(NAMED, f"lost: {name}\n{errors}\n{left_out}")
+
+    def _check_restart(self) -> None:
+        """After a kill, a partition returns with ``min.insync.replicas`` of its members."""
+        started = self._chance.sample(sorted(self._voters), len(self._voters) // 2 + 1)
+        machines = [self.machine_of(node_id) for node_id in started]
+        for machine in machines:
+            machine.start()
+        self.run_until(lambda: not all(machine.is_serving for machine in machines), STARTS)
+
+        def offline() -> list[str]:
+            image = self.clusters[0].image
+            found = []
+            for key, members in self._members.items():
+                partition = image.partition(*key)
+                needed = usual_min_insync(partition.copies or self.plot.nodes)
+                is_led = image.has_leader(partition) and partition.open.leader in started
+                if len(set(members) & set(started)) >= needed and not is_led:
+                    found.append(f"{image.topics[key[0]].name} had {members}, and has {partition.open.members}")
+            return found
+
+        self.run_until(offline, AVAILABLE)
+
+
+class StopMistake(NamedTuple):
+    name: str
+    stops: Stops
+    check: str
+    edit: Edit
+
+
+LAST_UPLOAD = "broker.assembly.last_upload:LastUpload"
+STOP_MISTAKES = (
+    StopMistake(
+        "a node takes records during its last snapshot",
+        Stops((1,), store_delay_s=0.03),
+        WHOLE,
+        Edit(f"{LAST_UPLOAD}._store_snapshot", "tries_left = SN", "self._lease.is_paused = False; tries_left = SN"),
+    ),
+    StopMistake(
+        "the pause ends before the lease",
+        Stops((1, 2), (IN_TURN,)),
+        WHOLE,
+        Edit(f"{LAST_UPLOAD}.answer", "list(request.missing)", "list(request.missing); self._lease.is_paused = False"),
+    ),
+    StopMistake(
+        "a snapshot doesn't say what it lacks",
+        Stops((1,), trouble="refuse"),
+        NAMED,
+        Edit(f"{LAST_UPLOAD}._store_snapshot", "store_last(missing,", "store_last((),"),
+    ),
+    StopMistake(
+        "a seal leaves out the stopping members",
+        Stops((1, 2), (IN_TURN,), given=(("remote.storage.upload.ms", 0), ("remote.storage.seal.ms", 300_000))),
+        AVAILABLE,
+        Edit("broker.replication.seals:Seals._members", "self._keeps_members(leader)", "False"),
+    ),
+)
+
+
+def play_stops(stops: Stops, edits: tuple[Edit, ...] = ()) -> tuple[str, str]:
+    """Run these stops with these edits. Returns the check that fails and its text, or empty strings."""
+    with planted(edits):
+        try:
+            StopWorld(0, stops=stops).run()
+        except Violation as violation:
+            return violation.check, str(violation)
+    return "", ""
