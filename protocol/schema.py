@@ -1,7 +1,7 @@
 """A message, its fields, and their versions: the declarations that every codec is derived from.
 
     @message(api_key=0, kind="request", versions="3-13", flexible="9+")
-    class ProduceRequest:
+    class ProduceRequest(Request["ProduceResponse"]):
         transactional_id: str | None = field(String, "3+", nullable="3+", default=None)
         acks: int = field(Int16, "0+")
 
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
-from typing import Any, TypeVar, dataclass_transform
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, dataclass_transform
 
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, ErrorText, Float64, Records, String, Uuid
 
@@ -194,6 +194,15 @@ class Schema:
             for declared in self.fields:
                 object.__setattr__(self._default, declared.name, declared.default)
         return self._default
+
+
+class Request(Generic[T]):
+    """Names a request's response for type checkers. `message` drops this base, so it costs nothing at run time."""
+
+    if not TYPE_CHECKING:
+
+        def __class_getitem__(cls, response: object) -> type:
+            return object
 
 
 class Structure:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentResponse
+from walrusmq.protocol.schema import Request
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
@@ -20,6 +21,8 @@ HEDGE_DELAY_FACTOR = 2
 """The wait is at least this many times what the last answer took. A slow link or a busy leader slows all holders."""
 AVOIDED_S = 30.0
 """How long a holder is asked last after it has failed, or another has answered in its place."""
+
+R = TypeVar("R")
 
 
 class HolderUnreachable(KafkaStorageError):
@@ -36,10 +39,10 @@ class HolderRequests:
         self._avoided_until_s: dict[int, float] = {}
         self._last_wait_s = 0.0
 
-    async def ask(self, holders: Sequence[int], request: Any, timeout_ms: int) -> Any:
+    async def ask(self, holders: Sequence[int], request: Request[R], timeout_ms: int) -> R:
         """Return the first successful response. ``holders`` has the nearest first. Raises KafkaStorageError."""
         unasked = sorted(holders, key=self._rank)
-        asked: dict[asyncio.Task[Any], int] = {}
+        asked: dict[asyncio.Task[R], int] = {}
         error = KafkaStorageError("nobody holds it")
         try:
             while unasked or asked:

@@ -13,7 +13,7 @@ import secrets
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TypeVar
 
 from walrusmq.consensus.raft.types import Message
 from walrusmq.consensus.transport.acceptor import ABORT_ITERATIONS, Acceptor
@@ -36,7 +36,7 @@ from walrusmq.consensus.transport.raft_messages import purpose_of
 from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
-from walrusmq.protocol.schema import schema_of
+from walrusmq.protocol.schema import Request, schema_of
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
@@ -52,6 +52,8 @@ logger = logging.getLogger("walrusmq.transport")
 
 LINKED = (Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK)
 """The purposes of the connections to each peer."""
+
+R = TypeVar("R")
 
 
 class Transport:
@@ -289,7 +291,7 @@ class Transport:
             return False
         return connection.send(message)
 
-    async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
+    async def request(self, node_id: int, request: Request[R], timeout_ms: float) -> R:
         """Send a request to a node. Returns the response. The caller checks its error code.
 
         The timeout doesn't run while the request or its response waits for a full link.
@@ -316,7 +318,7 @@ class Transport:
 
         return (self._now_ms() - max(opened_ms)) / 1000
 
-    async def ask(self, address: Address, request: Any, timeout_ms: float) -> Any:
+    async def ask(self, address: Address, request: Request[R], timeout_ms: float) -> R:
         """Send a single request to an address, to join a cluster or to look for other nodes.
 
         If a known peer answers, its link also tries that address from then on. Raises PeerUnreachable, HelloRefused,
@@ -433,8 +435,8 @@ class Transport:
             connection.check(now_ms, may_rest=are_all_up and connection.purpose is not Purpose.CONTROL)
         self._acceptor.check()
 
-    async def _call(self, connection: DialedConnection, request: Any, timeout_ms: float) -> Any:
-        response = connection.call(request)
+    async def _call(self, connection: DialedConnection, request: Request[R], timeout_ms: float) -> R:
+        response: asyncio.Future[R] = connection.call(request)
         try:
             async with self._awake.timeout(timeout_ms / 1000, connection.advanced_s):
                 return await response

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_client_quotas import EntityData
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Float64, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -25,7 +25,7 @@ class EntryData:
 
 
 @message(api_key=49, kind="request", versions="0-1", flexible="1+")
-class AlterClientQuotasRequest:
+class AlterClientQuotasRequest(Request["AlterClientQuotasResponse"]):
     """Change quotas, or with ``validate_only`` ask what would happen."""
 
     entries: list[EntryData] = field(Array(EntryData), "0+")

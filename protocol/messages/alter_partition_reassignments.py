@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 SAME_REPLICAS = -1
 
@@ -30,7 +30,7 @@ class ReassignableTopic:
 
 
 @message(api_key=45, kind="request", versions="0-1", flexible="0+")
-class AlterPartitionReassignmentsRequest:
+class AlterPartitionReassignmentsRequest(Request["AlterPartitionReassignmentsResponse"]):
     """Move partitions.
 
     With ``to_next_node``, each partition opens a new segment on the next node, and its ``replicas`` field is ignored.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -23,7 +23,7 @@ class AlterReplicaLogDir:
 
 
 @message(api_key=34, kind="request", versions="1-2", flexible="2+")
-class AlterReplicaLogDirsRequest:
+class AlterReplicaLogDirsRequest(Request["AlterReplicaLogDirsResponse"]):
     """The folders, each with the partitions that it is to hold."""
 
     dirs: list[AlterReplicaLogDir] = field(Array(AlterReplicaLogDir), "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -25,7 +25,7 @@ class AlterShareGroupOffsetsRequestTopic:
 
 
 @message(api_key=91, kind="request", versions="0", flexible="0+")
-class AlterShareGroupOffsetsRequest:
+class AlterShareGroupOffsetsRequest(Request["AlterShareGroupOffsetsResponse"]):
     """A group's new start offsets."""
 
     group_id: str = field(String, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bytes, ErrorText, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -26,7 +26,7 @@ class ScramCredentialUpsertion:
 
 
 @message(api_key=51, kind="request", versions="0", flexible="0+")
-class AlterUserScramCredentialsRequest:
+class AlterUserScramCredentialsRequest(Request["AlterUserScramCredentialsResponse"]):
     """Changes to users, at most one for each."""
 
     deletions: list[ScramCredentialDeletion] = field(Array(ScramCredentialDeletion), "0+")

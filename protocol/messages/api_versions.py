@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=18, kind="request", versions="0-5", flexible="3+")
-class ApiVersionsRequest:
+class ApiVersionsRequest(Request["ApiVersionsResponse"]):
     """The client's software (KIP-511) and, in version 5 and later, the cluster and node that it expects (KIP-1242)."""
 
     client_software_name: str = field(String, "3+", ignorable=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -20,7 +20,7 @@ class AclCreation:
 
 
 @message(api_key=30, kind="request", versions="1-3", flexible="2+")
-class CreateAclsRequest:
+class CreateAclsRequest(Request["CreateAclsResponse"]):
     """Add rules."""
 
     creations: list[AclCreation] = field(Array(AclCreation), "0+")

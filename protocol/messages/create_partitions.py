@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -23,7 +23,7 @@ class CreatePartitionsTopic:
 
 
 @message(api_key=37, kind="request", versions="0-3", flexible="2+")
-class CreatePartitionsRequest:
+class CreatePartitionsRequest(Request["CreatePartitionsResponse"]):
     """Raise the number of partitions of topics, or only check what would happen."""
 
     topics: list[CreatePartitionsTopic] = field(Array(CreatePartitionsTopic), "0+")

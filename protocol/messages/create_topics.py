@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -34,7 +34,7 @@ class CreatableTopic:
 
 
 @message(api_key=19, kind="request", versions="2-7", flexible="5+")
-class CreateTopicsRequest:
+class CreateTopicsRequest(Request["CreateTopicsResponse"]):
     """Create topics, or only check with ``validate_only``."""
 
     topics: list[CreatableTopic] = field(Array(CreatableTopic), "0+")

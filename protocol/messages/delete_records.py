@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -23,7 +23,7 @@ class DeleteRecordsTopic:
 
 
 @message(api_key=21, kind="request", versions="0-2", flexible="2+")
-class DeleteRecordsRequest:
+class DeleteRecordsRequest(Request["DeleteRecordsResponse"]):
     """Delete the records before an offset."""
 
     topics: list[DeleteRecordsTopic] = field(Array(DeleteRecordsTopic), "0+")

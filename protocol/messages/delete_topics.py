@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -15,7 +15,7 @@ class DeleteTopicState:
 
 
 @message(api_key=20, kind="request", versions="1-6", flexible="4+")
-class DeleteTopicsRequest:
+class DeleteTopicsRequest(Request["DeleteTopicsResponse"]):
     """Delete topics: names up to version 5, names or ids in version 6 and later."""
 
     topics: list[DeleteTopicState] = field(Array(DeleteTopicState), "6+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Float64, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -16,7 +16,7 @@ class ComponentData:
 
 
 @message(api_key=48, kind="request", versions="0-1", flexible="1+")
-class DescribeClientQuotasRequest:
+class DescribeClientQuotasRequest(Request["DescribeClientQuotasResponse"]):
     """Ask for quotas. With ``strict``, entities that have a component of any other type are excluded."""
 
     components: list[ComponentData] = field(Array(ComponentData), "0+")

@@ -10,7 +10,7 @@ from enum import IntEnum
 
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 FIRST_OWN_TAG = 10_000
 """Lower tags belong to Kafka."""
@@ -26,7 +26,7 @@ class FaultyPart(IntEnum):
 
 
 @message(api_key=60, kind="request", versions="0-2", flexible="0+")
-class DescribeClusterRequest:
+class DescribeClusterRequest(Request["DescribeClusterResponse"]):
     """Ask for brokers (endpoint type 1) or controllers (2, KIP-919). Version 2 can list fenced brokers (KIP-1073)."""
 
     include_cluster_authorized_operations: bool = field(Bool, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -16,7 +16,7 @@ class DescribeConfigsResource:
 
 
 @message(api_key=32, kind="request", versions="1-4", flexible="4+")
-class DescribeConfigsRequest:
+class DescribeConfigsRequest(Request["DescribeConfigsResponse"]):
     """Ask for settings, with synonyms (KIP-226) and documentation (KIP-569) if wanted."""
 
     resources: list[DescribeConfigsResource] = field(Array(DescribeConfigsResource), "0+")

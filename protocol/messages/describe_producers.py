@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -15,7 +15,7 @@ class TopicRequest:
 
 
 @message(api_key=61, kind="request", versions="0", flexible="0+")
-class DescribeProducersRequest:
+class DescribeProducersRequest(Request["DescribeProducersResponse"]):
     """Ask about the producers of partitions."""
 
     topics: list[TopicRequest] = field(Array(TopicRequest), "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uint16, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -22,7 +22,7 @@ class RequestedTopic:
 
 
 @message(api_key=55, kind="request", versions="0-2", flexible="0+")
-class DescribeQuorumRequest:
+class DescribeQuorumRequest(Request["DescribeQuorumResponse"]):
     """Ask about Raft quorums by partition. The only quorum is partition 0 of ``__cluster_metadata``."""
 
     topics: list[RequestedTopic] = field(Array(RequestedTopic), "0+")

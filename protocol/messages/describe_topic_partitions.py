@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -28,7 +28,7 @@ class Cursor:
 
 
 @message(api_key=75, kind="request", versions="0", flexible="0+")
-class DescribeTopicPartitionsRequest:
+class DescribeTopicPartitionsRequest(Request["DescribeTopicPartitionsResponse"]):
     """Ask for topics, starting at a cursor. An empty list means all topics."""
 
     topics: list[TopicRequest] = field(Array(TopicRequest), "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -14,7 +14,7 @@ class UserName:
 
 
 @message(api_key=50, kind="request", versions="0", flexible="0+")
-class DescribeUserScramCredentialsRequest:
+class DescribeUserScramCredentialsRequest(Request["DescribeUserScramCredentialsResponse"]):
     """Ask about users; null or an empty list means all of them."""
 
     users: list[UserName] | None = field(Array(UserName), "0+", nullable="0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 PREFERRED = 0
 UNCLEAN = 1
@@ -18,7 +18,7 @@ class TopicPartitions:
 
 
 @message(api_key=43, kind="request", versions="0-2", flexible="2+")
-class ElectLeadersRequest:
+class ElectLeadersRequest(Request["ElectLeadersResponse"]):
     """Elect leaders for these partitions; null means all that need it."""
 
     election_type: int = field(Int8, "1+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=26, kind="request", versions="0-5", flexible="3+")
-class EndTxnRequest:
+class EndTxnRequest(Request["EndTxnResponse"]):
     """End the producer's transaction. From version 5 on, this also bumps the producer's epoch."""
 
     transactional_id: str = field(String, "0+")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from walrusmq.protocol.primitives import Array, Int8, Int16, Int32, Int64, Records, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -49,7 +49,7 @@ class ForgottenTopic:
 
 
 @message(api_key=1, kind="request", versions="4-18", flexible="12+")
-class FetchRequest:
+class FetchRequest(Request["FetchResponse"]):
     """Read records, and optionally update a fetch session. The broker waits up to ``max_wait_ms`` for ``min_bytes``."""
 
     cluster_id: str | None = field(String, "12+", nullable="12+", tag=0, default=None, ignorable=True)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Int16, Int32, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=12, kind="request", versions="0-4", flexible="4+")
-class HeartbeatRequest:
+class HeartbeatRequest(Request["HeartbeatResponse"]):
     """A member's heartbeat for its generation."""
 
     group_id: str = field(String, "0+")

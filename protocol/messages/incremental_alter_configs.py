@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -25,7 +25,7 @@ class AlterConfigsResource:
 
 
 @message(api_key=44, kind="request", versions="0-1", flexible="1+")
-class IncrementalAlterConfigsRequest:
+class IncrementalAlterConfigsRequest(Request["IncrementalAlterConfigsResponse"]):
     """Change settings of resources, or only check what would happen."""
 
     resources: list[AlterConfigsResource] = field(Array(AlterConfigsResource), "0+")

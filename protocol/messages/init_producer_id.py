@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=22, kind="request", versions="0-6", flexible="2+", unstable="6")
-class InitProducerIdRequest:
+class InitProducerIdRequest(Request["InitProducerIdResponse"]):
     """Ask for a producer id, or a new epoch for one (KIP-360); version 6 adds two-phase commit (KIP-939)."""
 
     transactional_id: str | None = field(String, "0+", nullable="0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -15,7 +15,7 @@ class JoinGroupRequestProtocol:
 
 
 @message(api_key=11, kind="request", versions="0-9", flexible="6+")
-class JoinGroupRequest:
+class JoinGroupRequest(Request["JoinGroupResponse"]):
     """Join a group; ``protocols`` are in order of preference, and ``member_id`` is empty at first (KIP-394)."""
 
     group_id: str = field(String, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -16,7 +16,7 @@ class MemberIdentity:
 
 
 @message(api_key=13, kind="request", versions="0-5", flexible="4+")
-class LeaveGroupRequest:
+class LeaveGroupRequest(Request["LeaveGroupResponse"]):
     """Name the members that leave: a single member up to version 2, and a list in later versions."""
 
     group_id: str = field(String, "0+")

@@ -5,11 +5,11 @@ from __future__ import annotations
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=16, kind="request", versions="0-5", flexible="3+")
-class ListGroupsRequest:
+class ListGroupsRequest(Request["ListGroupsResponse"]):
     """Ask for groups in some states (KIP-518) and of some types (KIP-848); an empty filter matches all."""
 
     states_filter: list[str] = field(Array(String), "4+")

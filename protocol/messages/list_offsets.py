@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int8, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -28,7 +28,7 @@ class ListOffsetsTopic:
 
 
 @message(api_key=2, kind="request", versions="1-11", flexible="6+")
-class ListOffsetsRequest:
+class ListOffsetsRequest(Request["ListOffsetsResponse"]):
     """Ask for offsets; ``isolation_level`` 1 counts only what read_committed consumers see (KIP-98)."""
 
     replica_id: int = field(Int32, "0+")

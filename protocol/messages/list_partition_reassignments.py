@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -15,7 +15,7 @@ class ListPartitionReassignmentsTopics:
 
 
 @message(api_key=46, kind="request", versions="0", flexible="0+")
-class ListPartitionReassignmentsRequest:
+class ListPartitionReassignmentsRequest(Request["ListPartitionReassignmentsResponse"]):
     """Ask about partitions; null means all of them."""
 
     timeout_ms: int = field(Int32, "0+", default=60000)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=66, kind="request", versions="0-2", flexible="0+")
-class ListTransactionsRequest:
+class ListTransactionsRequest(Request["ListTransactionsResponse"]):
     """An empty filter lets everything pass. ``duration_filter`` is a minimum age in ms, or -1."""
 
     state_filters: list[str] = field(Array(String), "0+")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 NOT_LIVE = -2
 """In place of an error code: the broker hasn't treated the request as a live reset."""
@@ -30,7 +30,7 @@ class OffsetCommitRequestTopic:
 
 
 @message(api_key=8, kind="request", versions="2-10", flexible="8+")
-class OffsetCommitRequest:
+class OffsetCommitRequest(Request["OffsetCommitResponse"]):
     """Commit offsets. A member sends its generation. A client outside the group sends -1 and no member id."""
 
     group_id: str = field(String, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -22,7 +22,7 @@ class OffsetDeleteRequestTopic:
 
 
 @message(api_key=47, kind="request", versions="0", flexible="none")
-class OffsetDeleteRequest:
+class OffsetDeleteRequest(Request["OffsetDeleteResponse"]):
     """Delete offsets of one group."""
 
     group_id: str = field(String, "0+")

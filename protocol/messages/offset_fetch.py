@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -34,7 +34,7 @@ class OffsetFetchRequestGroup:
 
 
 @message(api_key=9, kind="request", versions="1-10", flexible="6+")
-class OffsetFetchRequest:
+class OffsetFetchRequest(Request["OffsetFetchResponse"]):
     """Ask for offsets; ``require_stable`` requests an error if transactional offsets are pending (KIP-447)."""
 
     group_id: str = field(String, "0-7")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -24,7 +24,7 @@ class OffsetForLeaderTopic:
 
 
 @message(api_key=23, kind="request", versions="2-4", flexible="4+")
-class OffsetForLeaderEpochRequest:
+class OffsetForLeaderEpochRequest(Request["OffsetForLeaderEpochResponse"]):
     """Ask for the end offsets of leader epochs. ``replica_id`` is -1 for a consumer, and -2 for a debugging tool."""
 
     replica_id: int = field(Int32, "3+", default=-2, ignorable=True)

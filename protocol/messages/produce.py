@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Records, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -26,7 +26,7 @@ class TopicProduceData:
 
 
 @message(api_key=0, kind="request", versions="3-13", flexible="9+")
-class ProduceRequest:
+class ProduceRequest(Request["ProduceResponse"]):
     """Append batches; ``acks`` is 0 (no response at all), 1 or -1 (all)."""
 
     transactional_id: str | None = field(String, "3+", nullable="3+", default=None)

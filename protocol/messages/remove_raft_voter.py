@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, String, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=81, kind="request", versions="0", flexible="0+")
-class RemoveRaftVoterRequest:
+class RemoveRaftVoterRequest(Request["RemoveRaftVoterResponse"]):
     """Remove a voter. The directory id distinguishes two incarnations of the same node id."""
 
     cluster_id: str | None = field(String, "0+", nullable="0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=17, kind="request", versions="0-1", flexible="none")
-class SaslHandshakeRequest:
+class SaslHandshakeRequest(Request["SaslHandshakeResponse"]):
     """The mechanism that the client wants."""
 
     mechanism: str = field(String, "0+")

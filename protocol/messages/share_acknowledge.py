@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.share_fetch import AcknowledgementBatch as AcknowledgementBatch
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -24,7 +24,7 @@ class AcknowledgeTopic:
 
 
 @message(api_key=79, kind="request", versions="1-2", flexible="0+")
-class ShareAcknowledgeRequest:
+class ShareAcknowledgeRequest(Request["ShareAcknowledgeResponse"]):
     """Acknowledgements within a session. Session epoch -1 closes it."""
 
     group_id: str | None = field(String, "0+", nullable="0+", default=None)

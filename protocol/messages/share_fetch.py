@@ -6,7 +6,7 @@ from typing import Any
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, Records, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -49,7 +49,7 @@ class ForgottenTopic:
 
 
 @message(api_key=78, kind="request", versions="1-2", flexible="0+")
-class ShareFetchRequest:
+class ShareFetchRequest(Request["ShareFetchResponse"]):
     """Session epoch 0 opens a session, and -1 closes it. Acquire mode 1 makes ``max_records`` strict (KIP-1206)."""
 
     group_id: str | None = field(String, "0+", nullable="0+", default=None)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=77, kind="request", versions="1", flexible="0+")
-class ShareGroupDescribeRequest:
+class ShareGroupDescribeRequest(Request["ShareGroupDescribeResponse"]):
     """Ask about groups, and optionally which operations the client may perform on them."""
 
     group_ids: list[str] = field(Array(String), "0+")

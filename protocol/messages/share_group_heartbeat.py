@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=76, kind="request", versions="1", flexible="0+")
-class ShareGroupHeartbeatRequest:
+class ShareGroupHeartbeatRequest(Request["ShareGroupHeartbeatResponse"]):
     """A member's changes. Epoch 0 joins, and -1 leaves."""
 
     group_id: str = field(String, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bytes, Int16, Int32, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -15,7 +15,7 @@ class SyncGroupRequestAssignment:
 
 
 @message(api_key=14, kind="request", versions="0-5", flexible="4+")
-class SyncGroupRequest:
+class SyncGroupRequest(Request["SyncGroupResponse"]):
     """Request this member's assignment. The leader sends all assignments. KIP-559 added the protocol name."""
 
     group_id: str = field(String, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -26,7 +26,7 @@ class TxnOffsetCommitRequestTopic:
 
 
 @message(api_key=28, kind="request", versions="0-6", flexible="3+")
-class TxnOffsetCommitRequest:
+class TxnOffsetCommitRequest(Request["TxnOffsetCommitResponse"]):
     """Sent to the group's coordinator. From version 5 on, no AddOffsetsToTxn is needed first (KIP-890)."""
 
     transactional_id: str = field(String, "0+")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=64, kind="request", versions="0", flexible="0+")
-class UnregisterBrokerRequest:
+class UnregisterBrokerRequest(Request["UnregisterBrokerResponse"]):
     """Forget a broker."""
 
     broker_id: int = field(Int32, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, Int8, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -27,7 +27,7 @@ class WritableTxnMarker:
 
 
 @message(api_key=27, kind="request", versions="1-2", flexible="1+")
-class WriteTxnMarkersRequest:
+class WriteTxnMarkersRequest(Request["WriteTxnMarkersResponse"]):
     """Sent to the partitions' leader."""
 
     markers: list[WritableTxnMarker] = field(Array(WritableTxnMarker), "0+")

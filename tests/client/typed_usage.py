@@ -2,8 +2,9 @@
 
 from typing import assert_type
 
-from walrusmq import Consumer, Producer, Record, ShareConsumer, ShareRecord, blocking
+from walrusmq import Admin, Consumer, Producer, Record, ShareConsumer, ShareRecord, blocking
 from walrusmq.client import RecordMetadata
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 
 def as_text(number: int) -> str:
@@ -48,3 +49,8 @@ async def with_a_queue() -> None:
         assert_type(raw.getone().value, bytes | None)
         raw.reject(raw.getone())
     ShareConsumer("localhost", "t")  # type: ignore[call-arg]
+
+
+async def with_a_request() -> None:
+    assert_type(await Admin().ask(MetadataRequest()), MetadataResponse)
+    assert_type(blocking.Admin().ask(MetadataRequest()), MetadataResponse)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10090, kind="request", versions="0", flexible="0+")
-class AskRegistryRequest:
+class AskRegistryRequest(Request["AskRegistryResponse"]):
     """A forwarded HTTP request. The sender has authenticated the client, and the leader checks the ACLs."""
 
     method: str = field(String, "0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, Int64
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10009, kind="request", versions="0", flexible="0+")
-class AwaitAppliedRequest:
+class AwaitAppliedRequest(Request["AwaitAppliedResponse"]):
     """The entry's ``index``. After ``timeout_ms``, the node responds anyway."""
 
     index: int = field(Int64, "0+")

@@ -7,7 +7,7 @@ fences earlier leaders. It can then write changes.
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -29,7 +29,7 @@ class ShareStateChange:
 
 
 @message(api_key=10080, kind="request", versions="0", flexible="0+")
-class ChangeShareStatesRequest:
+class ChangeShareStatesRequest(Request["ChangeShareStatesResponse"]):
     """Before a claim, the receiver applies the metadata log up to ``applied_index``."""
 
     applied_index: int = field(Int64, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -17,7 +17,7 @@ class OpenInPartition:
 
 
 @message(api_key=10052, kind="request", versions="0", flexible="0+")
-class ClaimTransactionsRequest:
+class ClaimTransactionsRequest(Request["ClaimTransactionsResponse"]):
     """The transactions to check. With ``aborts``, the coordinator aborts the known ones, and fences their producers."""
 
     aborts: bool = field(Bool, "0+")

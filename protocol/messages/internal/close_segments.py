@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int8, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 class Step(IntEnum):
@@ -51,7 +51,7 @@ class Answer:
 
 
 @message(api_key=10023, kind="request", versions="0", flexible="0+")
-class CloseSegmentsRequest:
+class CloseSegmentsRequest(Request["CloseSegmentsResponse"]):
     """The receiver first applies the metadata log up to ``applied_index``. It always answers within ``timeout_ms``."""
 
     applied_index: int = field(Int64, "0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10017, kind="request", versions="0", flexible="0+")
-class CopySegmentRequest:
+class CopySegmentRequest(Request["CopySegmentResponse"]):
     """One part of a file. Parts come in order, starting with the log file. ``checksum`` is the data's CRC-32C.
 
     ``is_complete`` ends the copy, and gives the files their final names. The receiver first applies the metadata log up

@@ -9,11 +9,11 @@ from __future__ import annotations
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=10019, kind="request", versions="0", flexible="0+")
-class DescribeActivityRequest:
+class DescribeActivityRequest(Request["DescribeActivityResponse"]):
     """Ask for the current numbers."""
 
     include_health: bool = field(Bool, "0+", tag=0)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.primitives import ErrorText, Int16, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10100, kind="request", versions="0", flexible="0+")
-class DescribeClientsRequest:
+class DescribeClientsRequest(Request["DescribeClientsResponse"]):
     """The query, and who asks. The answer names only the topics and groups that this user may describe."""
 
     query: ClientQuery = field(ClientQuery, "0+")

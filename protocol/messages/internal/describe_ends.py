@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10082, kind="request", versions="0", flexible="0+")
-class DescribeEndsRequest:
+class DescribeEndsRequest(Request["DescribeEndsResponse"]):
     """The partitions, as parallel lists."""
 
     topic_ids: list[bytes] = field(Array(Uuid), "0+")

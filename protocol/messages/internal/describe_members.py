@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 NEVER = -1
 
 
 @message(api_key=10010, kind="request", versions="0", flexible="0+")
-class DescribeMembersRequest:
+class DescribeMembersRequest(Request["DescribeMembersResponse"]):
     """Ask for the current state."""
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=10007, kind="request", versions="0", flexible="0+")
-class DescribeNodeRequest:
+class DescribeNodeRequest(Request["DescribeNodeResponse"]):
     """Ask for the node's current state."""
 
     lists_open_segments: bool = field(Bool, "0+", tag=0)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 UNKNOWN_TIME = -1
 
 
 @message(api_key=10020, kind="request", versions="0", flexible="0+")
-class DescribeRecordTimesRequest:
+class DescribeRecordTimesRequest(Request["DescribeRecordTimesResponse"]):
     """Ask about the records at these offsets."""
 
     topic_ids: list[bytes] = field(Array(Uuid), "0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, Int64
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10018, kind="request", versions="0", flexible="0+")
-class EmptyNodeRequest:
+class EmptyNodeRequest(Request["EmptyNodeResponse"]):
     """Each request keeps the move going for a while. Repeat it until nothing is left."""
 
 

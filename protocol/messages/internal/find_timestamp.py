@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10015, kind="request", versions="0", flexible="0+")
-class FindTimestampRequest:
+class FindTimestampRequest(Request["FindTimestampResponse"]):
     """Asks for the first record at or after ``start_offset`` that has this ``timestamp`` (ms) or a later one."""
 
     topic_id: bytes = field(Uuid, "0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, Int32, Int64
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10005, kind="request", versions="0", flexible="0+")
-class ForwardProposeRequest:
+class ForwardProposeRequest(Request["ForwardProposeResponse"]):
     """``command`` is encoded as in the log; the node that asks gives up after ``timeout_ms``."""
 
     timeout_ms: int = field(Int32, "0+")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -52,7 +52,7 @@ class PartitionBatches:
 
 
 @message(api_key=10013, kind="request", versions="0", flexible="0+")
-class HandOverBatchesRequest:
+class HandOverBatchesRequest(Request["HandOverBatchesResponse"]):
     """The batches. The receiver becomes their leader once it has applied the metadata log up to ``applied_index``.
 
     With ``early_batch``, the direction is reversed and there are no batches: the leader asks whether the receiver has

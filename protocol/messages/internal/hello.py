@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from walrusmq.protocol.primitives import Bool, Bytes, ErrorText, Int8, Int16, Int32, Int64, String, Uint16, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 class HelloError(IntEnum):
@@ -37,7 +37,7 @@ class HelloError(IntEnum):
 
 
 @message(api_key=10000, kind="request", versions="0", flexible="0+")
-class HelloRequest:
+class HelloRequest(Request["HelloResponse"]):
     """The connecting node identifies itself, and the node that it wants to reach.
 
     - ``node_id`` is -1 and ``cluster_id`` is null before the sender has joined a cluster.

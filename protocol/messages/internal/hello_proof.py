@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10001, kind="request", versions="0", flexible="0+")
-class HelloProofRequest:
+class HelloProofRequest(Request["HelloProofResponse"]):
     """The connecting node's HMAC-SHA256 over both hellos."""
 
     proof: bytes = field(Bytes, "0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10030, kind="request", versions="0", flexible="0+")
-class HoldSegmentRequest:
+class HoldSegmentRequest(Request["HoldSegmentResponse"]):
     """After the receiver has applied the metadata log up to ``applied_index``, the segment must have ``version``.
 
     A generation (a rewrite of the segment, as by compaction) that isn't in the metadata yet is fetched from the sender.

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10060, kind="request", versions="0", flexible="0+")
-class IdentifyClientRequest:
+class IdentifyClientRequest(Request["IdentifyClientResponse"]):
     """The token with which the connection began, and its TLS channel binding."""
 
     token: bytes = field(Bytes, "0+")

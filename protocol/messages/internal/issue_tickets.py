@@ -6,7 +6,7 @@ A positive answer is a *ticket*, which permits the leader to append that transac
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -29,7 +29,7 @@ class TicketQuestion:
 
 
 @message(api_key=10050, kind="request", versions="0", flexible="0+")
-class IssueTicketsRequest:
+class IssueTicketsRequest(Request["IssueTicketsResponse"]):
     """The receiver first applies the metadata log up to ``applied_index``."""
 
     applied_index: int = field(Int64, "0+")

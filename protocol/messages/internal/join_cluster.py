@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uint16, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=10006, kind="request", versions="0", flexible="0+")
-class JoinClusterRequest:
+class JoinClusterRequest(Request["JoinClusterResponse"]):
     """``node_id`` is -1 to request a new id. ``cluster_id`` is null if the data folder is new.
 
     ``host`` and ``port`` are the address at which other nodes reach its ``internal.listen``. ``version`` is its

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10004, kind="request", versions="0", flexible="0+")
-class NodeHeartbeatRequest:
+class NodeHeartbeatRequest(Request["NodeHeartbeatResponse"]):
     """``incarnation`` is the metadata-log index of the node's registration.
 
     ``applied_index`` is the last entry that the node has applied.

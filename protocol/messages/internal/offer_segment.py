@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10012, kind="request", versions="0", flexible="0+")
-class OfferSegmentRequest:
+class OfferSegmentRequest(Request["OfferSegmentResponse"]):
     """``producers`` is the partition's idempotent producer state at the segment's first offset."""
 
     topic_id: bytes = field(Uuid, "0+")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, Int16
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10002, kind="request", versions="0", flexible="0+")
-class PingRequest:
+class PingRequest(Request["PingResponse"]):
     """Usually empty."""
 
     padding: bytes = field(Bytes, "0+", tag=0)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10040, kind="request", versions="0", flexible="0+")
-class ProbeNodeRequest:
+class ProbeNodeRequest(Request["ProbeNodeResponse"]):
     """The node to connect to."""
 
     node_id: int = field(Int32, "0+")

@@ -7,7 +7,7 @@ types, as if the message had been lost.
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int8, Int16, Int64
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -110,7 +110,7 @@ class RaftMessage:
 
 
 @message(api_key=10003, kind="request", versions="0", flexible="0+")
-class RaftMessagesRequest:
+class RaftMessagesRequest(Request["RaftMessagesResponse"]):
     """Messages in the order in which they were sent."""
 
     messages: list[RaftMessage] = field(Array(RaftMessage), "0+")

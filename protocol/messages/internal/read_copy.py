@@ -6,11 +6,11 @@ The released name of this request says "copy" for a replica.
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10021, kind="request", versions="0", flexible="0+")
-class ReadCopyRequest:
+class ReadCopyRequest(Request["ReadCopyResponse"]):
     """``file`` is the suffix of one of the segment's files. Nothing past ``end`` is read, unless it is -1."""
 
     topic_id: bytes = field(Uuid, "0+")

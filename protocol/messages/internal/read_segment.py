@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bytes, ErrorText, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @message(api_key=10014, kind="request", versions="0", flexible="0+")
-class ReadSegmentRequest:
+class ReadSegmentRequest(Request["ReadSegmentResponse"]):
     """Ask for whole batches, starting with the batch that holds ``offset``.
 
     The response has up to ``max_bytes``, but the first batch is returned even if it is larger.

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int8, Int16, Int32
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10011, kind="request", versions="0", flexible="0+")
-class RelayRequest:
+class RelayRequest(Request["RelayResponse"]):
     """``body`` is a request of the API ``api_key``, in that version, from node ``sender`` to node ``to``."""
 
     sender: int = field(Int32, "0+")

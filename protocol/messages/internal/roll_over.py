@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 ANY_NODE = -1
 
 
 @message(api_key=10016, kind="request", versions="0", flexible="0+")
-class RollOverRequest:
+class RollOverRequest(Request["RollOverResponse"]):
     """``next_leader`` should lead the next segment; -1: whichever node is next. ``reason`` is a RolloverReason.
 
     With the reason LEADER_LOST, the request goes to a replica of the leaderless segment, and asks for an unclean

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Records, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -30,7 +30,7 @@ class Watermark:
 
 
 @message(api_key=10022, kind="request", versions="0", flexible="0+")
-class StreamBatchesRequest:
+class StreamBatchesRequest(Request["StreamBatchesResponse"]):
     """A follower that doesn't know a segment yet first applies the metadata log up to ``applied_index``."""
 
     applied_index: int = field(Int64, "0+")

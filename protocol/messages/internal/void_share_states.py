@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 @message(api_key=10081, kind="request", versions="0", flexible="0+")
-class VoidShareStatesRequest:
+class VoidShareStatesRequest(Request["VoidShareStatesResponse"]):
     """The partitions as parallel lists, each with the highest state epoch that is no longer valid."""
 
     group_id: str = field(String, "0+")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.protocol.messages.internal.stream_batches import Watermark
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -16,7 +16,7 @@ class WatchedPartition:
 
 
 @message(api_key=10024, kind="request", versions="0", flexible="0+")
-class WatchWatermarksRequest:
+class WatchWatermarksRequest(Request["WatchWatermarksResponse"]):
     """The leader first applies the metadata log up to ``applied_index``. The follower must repeat this regularly."""
 
     applied_index: int = field(Int64, "0+")

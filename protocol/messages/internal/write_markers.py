@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, Uuid
-from walrusmq.protocol.schema import field, message, struct
+from walrusmq.protocol.schema import Request, field, message, struct
 
 
 @struct
@@ -26,7 +26,7 @@ class MarkerToWrite:
 
 
 @message(api_key=10051, kind="request", versions="0", flexible="0+")
-class WriteMarkersRequest:
+class WriteMarkersRequest(Request["WriteMarkersResponse"]):
     """The receiver first applies the metadata log up to ``applied_index``."""
 
     applied_index: int = field(Int64, "0+")

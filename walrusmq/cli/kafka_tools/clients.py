@@ -18,6 +18,7 @@ from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.schema import Request
 from walrusmq.runtime.text.saved_text import UnreadableText
 
 if TYPE_CHECKING:
@@ -36,6 +37,8 @@ PASSING_CODES = (
     ErrorCode.NOT_CONTROLLER,
     ErrorCode.NOT_COORDINATOR,
 )
+
+R = TypeVar("R")
 
 
 class Properties:
@@ -161,7 +164,7 @@ async def connect_admin(
         await admin.close()
 
 
-async def ask(admin: Admin, what: str, request: Any, results: str | None = None, **route: Any) -> Any:
+async def ask(admin: Admin, what: str, request: Request[R], results: str | None = None, **route: Any) -> R:
     """Send a request, with retries. Raises the error of the response, or of an entry in its field ``results``.
 
     ``route`` says which node to ask, as in `Admin.ask`.
@@ -190,7 +193,7 @@ async def list_all_topics(admin: Admin) -> Mapping[str, Any]:
     while True:
         response = await ask(admin, what, MetadataRequest(topics=None, allow_auto_topic_creation=False))
         if response.brokers:
-            return {topic.name: topic for topic in response.topics}
+            return {topic.name or "": topic for topic in response.topics}
         await backoff.wait(what, ConnectError(ConnectError.OTHER, "", "the cluster is starting, or lacks a majority"))
 
 

@@ -68,7 +68,7 @@ async def _find_sizes(admin: Admin, replication: Mapping[str, Replication]) -> d
     request = DescribeLogDirsRequest(topics=None)
     responses = await asyncio.gather(*(admin.ask(request, node=node.node_id) for node in nodes))
     folders = [folder for response in responses for folder in response.results]
-    if not folders or any(answer.error_code for answer in (*responses, *folders)):
+    if not folders or any(each.error_code for each in responses) or any(each.error_code for each in folders):
         return {}
 
     sizes = Counter(dict.fromkeys(replication, 0))

@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 from walrusmq.client import access
 from walrusmq.client.access import ALL_RULES, Acl, AclFilter, Quota
@@ -52,6 +52,7 @@ from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
+from walrusmq.protocol.schema import Request
 from walrusmq.runtime.text.plurals import counted
 
 CLUSTER_DEFAULT = -1
@@ -65,6 +66,8 @@ NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOT
 """A change is sent again if the broker refuses it with one of these errors."""
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
 """The errors that a coordinator returns for a non-member's commit while the group has members."""
+
+R = TypeVar("R")
 
 
 class Admin(AsyncioOnly):
@@ -139,13 +142,13 @@ class Admin(AsyncioOnly):
     @bounded
     async def ask(
         self,
-        request: Any,
+        request: Request[R],
         *,
         node: int | None = None,
         leader: tuple[str, int] | None = None,
         coordinator: str | None = None,
         version: int | None = None,
-    ) -> Any:
+    ) -> R:
         """Send any request from `walrusmq.protocol.messages`, and return the response without checking it for errors.
 
         The request goes to the node with the id ``node``, the leader of the partition ``leader``, the coordinator of

@@ -32,6 +32,7 @@ from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from walrusmq.protocol.schema import Request
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.network.address import HostPort, address_text, is_ip_address, is_loopback
 from walrusmq.runtime.network.dialing import first_to_connect
@@ -239,7 +240,7 @@ class Cluster:
         """When the last pause that a broker has asked for ends, by the `ClientClock`."""
         return max((connection.throttled_until for connection in self._connections.values()), default=-math.inf)
 
-    async def ask(self, request: Any, *, version: int | None = None) -> Any:
+    async def ask(self, request: Request[R], *, version: int | None = None) -> R:
         """Ask any node. Raises ConnectError."""
         connection = await self.any_connection()
         return await connection.send(request, self.request_timeout_s, version=version)
@@ -258,8 +259,8 @@ class Cluster:
                 await backoff.wait(what, error)
 
     async def ask_node(
-        self, node_id: int, request: Any, *, version: int | None = None, purpose: str = "", wait_s: float = 0
-    ) -> Any:
+        self, node_id: int, request: Request[R], *, version: int | None = None, purpose: str = "", wait_s: float = 0
+    ) -> R:
         """Ask one node, which may take ``wait_s`` longer than usual. Raises ConnectError."""
         connection = await self.connection(node_id, purpose)
         return await connection.send(request, self.request_timeout_s + wait_s, version=version)
@@ -604,14 +605,14 @@ class Cluster:
     async def ask_coordinator(
         self,
         key: str,
-        request: Any,
-        error_codes: Callable[[Any], Iterable[int]],
+        request: Request[R],
+        error_codes: Callable[[R], Iterable[int]],
         *,
         kind: int = GROUP,
         version: int | None = None,
         purpose: str = "",
         wait_s: float = 0,
-    ) -> Any:
+    ) -> R:
         """Send a request to a coordinator, and retry if the coordinator has moved. Raises a ClientError.
 
         ``error_codes`` extracts the error codes from a response.

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from socket import gaierror
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from walrusmq.client.errors import ConnectError
 from walrusmq.client.network.client_clock import client_clock
@@ -31,12 +31,14 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
-from walrusmq.protocol.schema import schema_of
+from walrusmq.protocol.schema import Request, schema_of
 from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.network.dialing import dial, first_to_connect, most_telling
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.network.sockets import keep_alive
 from walrusmq.runtime.system import system
+
+R = TypeVar("R")
 
 MAX_RESPONSE_BYTES = 256 << 20
 """No broker sends a larger frame, except with records. A peer that announces one isn't a broker."""
@@ -320,13 +322,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def send(
         self,
-        request: Any,
+        request: Request[R],
         timeout_s: float,
         *,
         version: int | None = None,
         expects_response: bool = True,
         limit_s: float = math.inf,
-    ) -> asyncio.Future[Any]:
+    ) -> asyncio.Future[R]:
         """Send a request. The future resolves to the decoded response, or a ConnectError.
 
         It fails after ``timeout_s`` without progress, or after ``limit_s`` in all.

@@ -343,7 +343,10 @@ class Sender:
         response.add_done_callback(lambda _: settle())
 
     def _handle_response(
-        self, connection: Connection, batches: list[Batch], answer: asyncio.Future[ProduceResponse | None]
+        self,
+        connection: Connection,
+        batches: list[Batch],
+        answer: asyncio.Future[ProduceResponse] | asyncio.Future[None],
     ) -> None:
         if self.failure is not None:
             return
