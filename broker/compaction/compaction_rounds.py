@@ -247,6 +247,9 @@ class CompactionRounds:
                 await self._mark(partition, due.cleaned._replace(offset=cleaned_offset, expiry_ms=expiry_ms), epoch)
         except _SegmentsGone:
             return
+        finally:
+            if not self._background.is_busy:  # the thread of an abandoned round may still use the keys
+                self._parts.slicer.work_off(newest.release_some)
 
         self._metrics.compactions += 1
         self._metrics.compaction_bytes += max(0, old_bytes - new_bytes)

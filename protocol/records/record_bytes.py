@@ -10,8 +10,7 @@ batch with the same base offset and base timestamp.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from collections.abc import Callable, Iterator
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, MessageTooLarge
 from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec, compress, decompress
@@ -27,15 +26,12 @@ from walrusmq.protocol.records.header import (
     seal_checksum,
 )
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES
-from walrusmq.protocol.records.skim import skim
 from walrusmq.protocol.records.varints import read_varint, varint, wrap_int64
 
 MAX_HEADERS = 1_000_000
 """The limit on the total number of headers in a batch."""
 STEPS_BEFORE_PAUSE = 32
 """Records or headers between two calls of `pause`: about a tenth of a millisecond."""
-KEYS_BEFORE_PAUSE = 128
-"""The same for keys that have been skimmed, and that the caller only has to hash."""
 
 RecordParts = tuple[int, int, int, int, int, int, int, int]
 """(start, end, timestamp delta, offset delta, where the key starts, its bytes, where the value starts, its bytes).
@@ -158,31 +154,6 @@ def _skip_headers(records: bytes, position: int, count: int, pause: Pause) -> in
     return position
 
 
-def batch_keys(
-    batch: bytes | memoryview, max_bytes: int = MAX_UNPACKED_BYTES, pause: Pause = no_pause
-) -> Iterator[tuple[int, bytes | None]]:
-    """Offset and key of each record of one whole batch. Iterating raises what `unpack` and `walk` do."""
-    return chain.from_iterable(_runs_of_keys(batch, max_bytes, pause))
-
-
-def _runs_of_keys(
-    batch: bytes | memoryview, max_bytes: int, pause: Pause
-) -> Iterator[Iterable[tuple[int, bytes | None]]]:
-    header, records = unpack(batch, max_bytes)
-    base_offset = header.base_offset
-
-    keys: list[bytes] = []
-    skimmed = skim(records, header, pause, keys)
-    if skimmed is not None and skimmed.has_all_keys:
-        for first in range(0, len(keys), KEYS_BEFORE_PAUSE):
-            pause()
-            yield enumerate(keys[first : first + KEYS_BEFORE_PAUSE], base_offset + first)
-        return
-
-    for _, _, _, offset_delta, start, size, _, _ in walk(records, header, pause):
-        yield [(base_offset + offset_delta, None if size < 0 else records[start : start + size])]
-
-
 def first_since(
     records: bytes, header: BatchHeader, timestamp: int, start_offset: int, pause: Pause = no_pause
 ) -> tuple[int, int] | None:
@@ -200,15 +171,28 @@ def first_since(
 
 
 def rebase_timestamps(records: bytes, header: BatchHeader, base_timestamp: int, pause: Pause = no_pause) -> bytearray:
-    """The same records for a header with another base timestamp. Raises what `walk` does."""
+    """The same records for a header with another base timestamp. `walk` must have accepted them."""
     shift = header.base_timestamp - base_timestamp
     out = bytearray()
-    for start, end, timestamp_delta, *_ in walk(records, header, pause):
-        _, attributes_at = read_varint(records, start)
-        _, rest_at = read_varint(records, attributes_at + 1)
-        timestamp = varint(wrap_int64(timestamp_delta + shift))
+    known_delta = None
+    timestamp = b""
+    end = 0
+
+    for index in range(header.record_count):
+        if not index % STEPS_BEFORE_PAUSE:
+            pause()
+
+        length, attributes_at = read_varint(records, end)
+        end = attributes_at + length
+        timestamp_delta, rest_at = read_varint(records, attributes_at + 1)
+        if timestamp_delta != known_delta:
+            timestamp = varint(wrap_int64(timestamp_delta + shift))
+            known_delta = timestamp_delta
+
         out += varint(1 + len(timestamp) + end - rest_at)
         out.append(records[attributes_at])
         out += timestamp
         out += records[rest_at:end]
+
+    assert end == len(records), "the header counts these records"
     return out

@@ -17,7 +17,6 @@ from itertools import chain, pairwise
 from walrusmq._pickling import PicklableError
 from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_header
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker
-from walrusmq.protocol.records.record_bytes import batch_keys
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_headers
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.disk.whole_files import read_exactly, write_exactly, write_whole
@@ -202,8 +201,10 @@ class CompactedFiles:
                 if not newest.has_room_for(header):
                     newest.settle(pause=self._pace.step)
                     return
-                keys = batch_keys(data, self._rules.max_unpacked_bytes, self._pace.step)
-                newest.add_keys(header, () if self._outcomes.is_aborted(header) else keys)
+                if self._outcomes.is_aborted(header):
+                    newest.skip_batch(header)
+                else:
+                    newest.add_keys(header, data, self._rules.max_unpacked_bytes, self._pace.step)
         newest.settle(segments[-1].end_offset if segments else from_offset, self._pace.step)
 
     def compact(

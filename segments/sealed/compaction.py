@@ -18,8 +18,10 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from hashlib import blake2b
-from itertools import islice
+from itertools import chain, islice
+from math import isqrt
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaError
@@ -33,16 +35,24 @@ from walrusmq.protocol.records.header import (
     parse_header,
 )
 from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebase_timestamps, unpack, walk
+from walrusmq.protocol.records.skim import pick_records, skim
 from walrusmq.protocol.records.varints import wrap_int64
 from walrusmq.runtime.timing.clock import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
 
-HASH_BYTES = 16
-"""The size of a key's hash. At 128 bits, collisions are negligible. Shorter keys are stored as they are."""
+HASH_BYTES = 47
+"""The size of a key's hash, whose object then takes 80 bytes. Shorter keys, such as UUIDs, are stored as they are."""
 DEFAULT_MAX_KEYS = 1_000_000
-"""How many keys one round of compaction remembers (about 150 MB). A log with more keys takes several rounds."""
+"""How many keys one round of compaction remembers (up to 170 MB). A log with more keys takes several rounds."""
+MAX_UNSHARDED_KEYS = 80_000
+KEY_SHARDS = 61
+"""More keys are spread over so many dicts, because a dict holds the GIL while it grows, and while it is freed."""
+MIN_RECORDS_TO_PICK = 8
+"""In a batch of so many records, the second pass skips the superseded ones without reading them."""
+KEYS_PER_STEP = 256
+"""How many keys are stored between two pauses."""
 OFFSETS_PER_STEP = 512
 """How many offsets are sorted between two pauses."""
 
@@ -82,7 +92,17 @@ class NewestOffsets:
     Call `add_keys` for each batch in order, and then `settle`. After that, it answers queries about any batch.
     """
 
-    __slots__ = ("_by_key", "_offsets", "end_offset", "max_keys", "start_offset", "unread", "why_unread")
+    __slots__ = (
+        "_key_count",
+        "_offsets",
+        "_shards",
+        "_skimmed",
+        "end_offset",
+        "max_keys",
+        "start_offset",
+        "unread",
+        "why_unread",
+    )
 
     def __init__(self, max_keys: int = DEFAULT_MAX_KEYS) -> None:
         self.max_keys = max_keys
@@ -94,40 +114,94 @@ class NewestOffsets:
         """Batches whose records couldn't be read."""
         self.why_unread = ""
         """The error of the last batch that couldn't be read."""
-        self._by_key: dict[bytes, int] = {}
+        self._shards: list[dict[bytes, int]] = [{}]
+        self._key_count = 0
+        """An upper bound, which counts a key each time that it is stored."""
         self._offsets = array("q")
+        self._skimmed = array("q")
+        """The base offsets of the long batches that `skim` has accepted, up to `max_keys` of them."""
 
     def has_room_for(self, header: BatchHeader) -> bool:
         """Whether there is room for as many keys as a batch may have."""
-        return not self._by_key or len(self._by_key) + header.record_count <= self.max_keys
+        if self._key_count + header.record_count > self.max_keys:
+            self._key_count = sum(map(len, self._shards))
+        return not self._key_count or self._key_count + header.record_count <= self.max_keys
 
-    def add_keys(self, header: BatchHeader, keys: Iterable[tuple[int, bytes | None]]) -> None:
-        """Record the offsets and keys of the next batch. `keys` may raise KafkaError."""
+    def skip_batch(self, header: BatchHeader) -> None:
+        """Take the next batch without its keys, so that its records supersede nothing."""
         if not self.end_offset:
             self.start_offset = header.base_offset
-        if not header.is_control:
-            self._by_key.update(self._offsets_by_key(header, keys))
         self.end_offset = header.last_offset + 1
 
-    def _offsets_by_key(self, header: BatchHeader, keys: Iterable[tuple[int, bytes | None]]) -> dict[bytes, int]:
-        found: dict[bytes, int] = {}
+    def add_keys(
+        self, header: BatchHeader, batch: bytes, max_bytes: int = MAX_UNPACKED_BYTES, pause: Pause = no_pause
+    ) -> None:
+        """Record the offsets and keys of the next batch, which may unpack to `max_bytes`."""
+        self.skip_batch(header)
+        if header.is_control:
+            return
+
         try:
-            for offset, key in keys:
-                if key is not None:
-                    found[key if len(key) < HASH_BYTES else _hash(key)] = offset
+            offsets, keys = self._read_keys(header, unpack(batch, max_bytes)[1], pause)
         except KafkaError as error:
             self.unread += 1
             self.why_unread = f"offset {header.base_offset}: {error}"
             # Add a placeholder that is too long to be a real key, so that the batch doesn't count as superseded.
-            return {header.base_offset.to_bytes(HASH_BYTES + 1): header.last_offset}
-        return found
+            self._store([(header.base_offset.to_bytes(HASH_BYTES + 1), header.last_offset)], pause)
+            self._key_count += 1
+            return
+
+        self._key_count += len(keys)
+        for first in range(0, len(keys), KEYS_PER_STEP):
+            pause()
+            step = slice(first, first + KEYS_PER_STEP)
+            stored = [key if len(key) < HASH_BYTES else _hash(key) for key in keys[step]]
+            self._store(zip(stored, offsets[step], strict=True), pause)
+
+    def _store(self, entries: Iterable[tuple[bytes, int]], pause: Pause) -> None:
+        shards = self._shards
+        if len(shards) > 1:
+            for key, offset in entries:
+                shards[hash(key) % KEY_SHARDS][key] = offset
+            return
+
+        shards[0].update(entries)
+        if len(shards[0]) > MAX_UNSHARDED_KEYS:
+            self._shards = [{} for _ in range(KEY_SHARDS)]
+            unsharded = iter(shards[0].items())
+            while some := list(islice(unsharded, KEYS_PER_STEP)):
+                pause()
+                self._store(some, pause)
+
+    def _read_keys(self, header: BatchHeader, records: bytes, pause: Pause) -> tuple[Sequence[int], list[bytes]]:
+        """The offsets and the keys of the records that have a key. Raises what `walk` does."""
+        keys: list[bytes] = []
+        skimmed = skim(records, header, pause, keys)
+        if skimmed is not None and skimmed.has_all_keys:
+            if len(keys) >= MIN_RECORDS_TO_PICK and len(self._skimmed) < self.max_keys:
+                self._skimmed.append(header.base_offset)
+            return range(header.base_offset, header.last_offset + 1), keys
+
+        keys.clear()
+        offsets = array("q")
+        for _, _, _, offset_delta, key_at, key_bytes, _, _ in walk(records, header, pause):
+            if key_bytes >= 0:
+                offsets.append(header.base_offset + offset_delta)
+                keys.append(records[key_at : key_at + key_bytes])
+        return offsets, keys
 
     def settle(self, end_offset: int = 0, pause: Pause = no_pause) -> None:
         """Finish the first pass. `end_offset` is where the stretch ends, if that may be after its last batch."""
         if not self.end_offset:
             self.start_offset = end_offset
         self.end_offset = max(self.end_offset, end_offset)
-        self._offsets = _sort_offsets(iter(self._by_key.values()), pause)
+        offsets = chain.from_iterable(shard.values() for shard in self._shards)
+        self._offsets = _sort_offsets(offsets, self.end_offset - self.start_offset, pause)
+
+    def release_some(self) -> bool:
+        """Free some of the keys, and return whether any are left. No query may follow."""
+        self._shards.pop()
+        return bool(self._shards)
 
     def knows_all_of(self, header: BatchHeader) -> bool:
         """Whether a batch was given to `add_keys`."""
@@ -142,18 +216,34 @@ class NewestOffsets:
         at = bisect_left(offsets, header.base_offset)
         return at == len(offsets) or offsets[at] > header.last_offset
 
+    def survivors(self, header: BatchHeader) -> list[int] | None:
+        """The indexes of a batch's records that nothing supersedes. None if `is_newest` has to be asked for each."""
+        base_offset = header.base_offset
+        at = bisect_left(self._skimmed, base_offset)
+        if at == len(self._skimmed) or self._skimmed[at] != base_offset:
+            return None
+
+        first = bisect_left(self._offsets, base_offset)
+        end = bisect_left(self._offsets, header.last_offset + 1)
+        return [offset - base_offset for offset in self._offsets[first:end]]
+
     def is_newest(self, key: bytes, offset: int) -> bool:
         """Whether no later record with that key is known."""
-        return self._by_key.get(key if len(key) < HASH_BYTES else _hash(key), -1) <= offset
+        stored = key if len(key) < HASH_BYTES else _hash(key)
+        return self._shards[hash(stored) % len(self._shards)].get(stored, -1) <= offset
 
 
-def _sort_offsets(offsets: Iterator[int], pause: Pause) -> array[int]:
-    """Sort by buckets, because one call of `sorted` would keep the GIL from the event loop until it ends."""
-    buckets: defaultdict[int, list[int]] = defaultdict(list)
+def _sort_offsets(offsets: Iterator[int], span: int, pause: Pause) -> array[int]:
+    """Sort by buckets, because one call of `sorted` would keep the GIL from the event loop until it ends.
+
+    The offsets lie within `span`. Its square root limits both the size of a bucket and their number.
+    """
+    width = max(OFFSETS_PER_STEP, isqrt(span))
+    buckets: defaultdict[int, array[int]] = defaultdict(partial(array, "q"))
     while some := list(islice(offsets, OFFSETS_PER_STEP)):
         pause()
         for offset in some:
-            buckets[offset // OFFSETS_PER_STEP].append(offset)
+            buckets[offset // width].append(offset)
 
     ordered = array("q")
     for number in sorted(buckets):
@@ -291,19 +381,28 @@ def _drop_obsolete_records(
     horizon = rules.horizon_of(header)
     is_over = rules.has_expired(horizon)
 
+    picked = header
+    survivors = newest.survivors(header)
+    if survivors is not None and len(survivors) < header.record_count:
+        records = pick_records(records, survivors, pause)
+        picked = header._replace(record_count=len(survivors))
+
     kept = bytearray()
     count = 0
     latest = NO_TIMESTAMP
+    known_delta = None
     has_tombstones = False
-    for start, end, timestamp_delta, offset_delta, key_at, key_bytes, _, value_bytes in walk(records, header, pause):
+    for start, end, timestamp_delta, offset_delta, key_at, key_bytes, _, value_bytes in walk(records, picked, pause):
         is_tombstone = value_bytes < 0
         if key_bytes < 0 or (is_over and is_tombstone):
             continue
-        if newest.is_newest(records[key_at : key_at + key_bytes], header.base_offset + offset_delta):
+        if survivors or newest.is_newest(records[key_at : key_at + key_bytes], header.base_offset + offset_delta):
             kept += records[start:end]
             count += 1
-            latest = max(latest, wrap_int64(header.base_timestamp + timestamp_delta))
             has_tombstones |= is_tombstone
+            if timestamp_delta != known_delta:
+                latest = max(latest, wrap_int64(header.base_timestamp + timestamp_delta))
+                known_delta = timestamp_delta
     if not count:
         return None
 
@@ -332,7 +431,10 @@ def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> RetainedBa
     horizon = rules.horizon_of(header)
     if horizon is None and rules.may_expire:
         with suppress(KafkaError):
-            return _with_horizon(header, unpack(data)[1], Codec.NONE, rules, no_pause)
+            _, records = unpack(data)
+            for _ in walk(records, header):
+                pass  # a malformed marker stays as it is
+            return _with_horizon(header, records, Codec.NONE, rules, no_pause)
     elif rules.has_expired(horizon) and header.base_offset not in rules.last_markers:
         return None
     return RetainedBatch(data, header, True)

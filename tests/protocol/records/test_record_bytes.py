@@ -16,7 +16,6 @@ from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec, com
 from walrusmq.protocol.records.header import HEADER_BYTES, MAX_RECORDS, check_batch, parse_header
 from walrusmq.protocol.records.record_bytes import (
     MAX_HEADERS,
-    batch_keys,
     first_since,
     pack,
     rebase_timestamps,
@@ -68,13 +67,6 @@ def test_changing_the_base_timestamp_keeps_the_record_timestamps(records: list[R
     moved = rebase_timestamps(unpacked, header, base_timestamp)
     batch = pack(header._replace(base_timestamp=base_timestamp), moved, Codec.NONE)
     assert decode_batch(batch).records == records
-
-
-@given(st.lists(some_bytes, max_size=30), some_codec)
-def test_batch_keys_yields_each_offset_and_key(keys: list[bytes | None], codec: Codec) -> None:
-    records = [Record(7 + 2 * place, T0, key, b"v", (("h", b"x"),)) for place, key in enumerate(keys)]
-    batch = encode_batch(records, codec=codec, base_offset=5)
-    assert list(batch_keys(batch)) == [(record.offset, record.key) for record in records]
 
 
 @given(st.lists(TIMES, max_size=20), TIMES, st.integers(0, 60))
@@ -132,8 +124,9 @@ def test_a_header_bomb_is_refused_with_bounded_memory(codec: Codec, forge: Forge
     assert len(endless) < 5000
     tracemalloc.start()
     try:
+        header, records = unpack(endless)
         with pytest.raises(MessageTooLarge, match="headers"):
-            list(batch_keys(endless))
+            list(walk(records, header))
         assert tracemalloc.get_traced_memory()[1] < 8 * MAX_HEADERS
     finally:
         tracemalloc.stop()

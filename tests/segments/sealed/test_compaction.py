@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import replace
 
 import pytest
@@ -12,8 +13,9 @@ from walrusmq.protocol.records.batch import Producer, Record, decode_batch, enco
 from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
 from walrusmq.protocol.records.header import TRANSACTIONAL, parse_header, set_log_append_time
 from walrusmq.protocol.records.markers import Marker, encode_marker
-from walrusmq.protocol.records.record_bytes import batch_keys, pack
+from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.runtime.timing.time_slicer import run_to_end
+from walrusmq.segments.sealed import compaction
 from walrusmq.segments.sealed.compaction import (
     HASH_BYTES,
     CompactionRules,
@@ -56,7 +58,7 @@ def noted(batches: list[bytes], newest: NewestOffsets | None = None) -> NewestOf
         header = decode_batch(batch).header
         if not newest.has_room_for(header):
             break
-        newest.add_keys(header, batch_keys(batch))
+        newest.add_keys(header, batch)
     newest.settle()
     return newest
 
@@ -75,7 +77,7 @@ def compact_bytes(batches: list[bytes]) -> list[bytes]:
     """As `compact`, for batches that can't be decoded."""
     newest = NewestOffsets()
     for batch in batches:
-        newest.add_keys(parse_header(batch), batch_keys(batch))
+        newest.add_keys(parse_header(batch), batch)
     newest.settle()
     return [
         bytes(each.data) for each in compact_batches(batches, newest, rules(), parse_header(batches[-1]).last_offset)
@@ -300,3 +302,62 @@ def test_a_last_batch_without_keys_is_emptied_once_and_then_counts_as_unchanged(
     once = compact(batches_of([[(b"a", b"1")], [(None, b"2")]]))
     assert [parse_header(each).record_count for each in once] == [1, 0]
     assert compact(once) == once
+
+
+def irregular_batches(chance: random.Random) -> list[bytes]:
+    keys = [chance.randbytes(chance.choice((0, 16, 36, 46, 47, 48))) for _ in range(chance.choice((9, 200, 2000)))]
+    batches, offset = [], 0
+    for _ in range(6):
+        odd_keys = chance.choice(([], [], [None] * 9, [b"x" * 64]))
+        step = chance.choice((1, 1, 1, 2))
+        records = []
+        for key in chance.choices(keys + odd_keys, k=chance.choice((1, 7, 8, 100, 300))):
+            value = chance.choice((None, b"", b"v", b"v" * 300))
+            records.append(Record(offset, 100 + chance.randrange(50), key, value))
+            offset += step
+        batches.append(encode_batch(records, codec=chance.choice((Codec.NONE, Codec.LZ4))))
+    return batches
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_skimmed_and_sharded_keys_give_the_same_bytes_as_walking_each_record(seed: int, monkeypatch) -> None:
+    batches = irregular_batches(random.Random(seed))
+
+    def rounds() -> list[list[bytes]]:
+        first = compact(batches)
+        return [first, compact(first, by=rules(NOW_MS + RETENTION_MS)), compact(batches, noted(batches[2:5]))]
+
+    with monkeypatch.context() as slowly:
+        slowly.setattr(compaction, "skim", lambda *_: None)
+        expected = rounds()
+    assert rounds() == expected
+    monkeypatch.setattr(compaction, "MAX_UNSHARDED_KEYS", 5)
+    assert rounds() == expected
+
+    newest = {record.key: record for record in records_of(batches) if record.key is not None}
+    assert records_of(expected[0]) == sorted(newest.values(), key=lambda record: record.offset)
+    for batch in map(decode_batch, expected[0][:-1]):
+        assert not batch.records or batch.header.max_timestamp == max(each.timestamp for each in batch.records)
+
+
+def test_the_survivors_are_known_only_for_long_batches_that_were_skimmed() -> None:
+    entries = [(b"%d" % number, b"v") for number in range(8)]
+    batches = batches_of([[*entries, (None, b"v")], entries, entries[1:]])
+    newest = noted(batches)
+    assert [newest.survivors(parse_header(batch)) for batch in batches] == [None, [0], None]
+
+
+@pytest.mark.parametrize(("count", "steps"), [(10, 1), (11, compaction.KEY_SHARDS)])
+def test_many_keys_are_counted_once_and_freed_in_steps(count: int, steps: int, monkeypatch) -> None:
+    monkeypatch.setattr(compaction, "MAX_UNSHARDED_KEYS", 10)
+    batches = batches_of([[(b"%d" % number, b"v") for number in range(count)]] * 3)
+    newest = noted(batches, NewestOffsets(2 * count))
+    assert newest.end_offset == 3 * count
+    assert not newest.has_room_for(parse_header(batches[0])._replace(record_count=count + 1))
+    assert len(list(iter(newest.release_some, False))) == steps - 1
+
+
+def test_a_malformed_marker_stays_as_it_is() -> None:
+    header = parse_header(encode_marker(Marker(7, 0, 0, True), 5))
+    marker = bytes(pack(header, b"\x7e" * 9, Codec.NONE))
+    assert compact_bytes([marker]) == [marker]
