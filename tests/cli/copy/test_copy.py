@@ -57,7 +57,8 @@ def target() -> Iterator[Broker]:
 @pytest.fixture
 def copy(source: Broker, target: Broker, capsys: pytest.CaptureFixture[str]) -> Copy:
     def run(*words: str) -> tuple[int, str]:
-        code = main(["copy", "--from", source.bootstrap_servers, "--to", target.bootstrap_servers, *words])
+        to = () if "--to" in words else ("--to", target.bootstrap_servers)
+        code = main(["copy", "--from", source.bootstrap_servers, *to, *words])
         return code, "".join(reversed(capsys.readouterr()))
 
     return run
