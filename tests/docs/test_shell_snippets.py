@@ -81,7 +81,7 @@ def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
-    back_up, restore, empty_stamps, _ = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
+    back_up, restore, empty_stamps, *_ = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
     terminal.close()  # tests/interop/test_backup.py copies a running node, where cp may miss a temporary file
@@ -91,6 +91,33 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     terminal.run(empty_stamps)
     terminal.serve(serve)
     assert terminal.run("walrusmq consume logs") == "before\n"
+
+    terminal.run("walrusmq groups reset g --topic logs --to latest; walrusmq groups reset g --by -1")
+    assert terminal.run("walrusmq consume logs --group g") == "before\n", "the gap in the offsets doesn't count"
+    assert terminal.run("walrusmq topics purge logs --older-than 0s --yes 2>&1") == "purged 1 record from logs\n"
+
+
+def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal, tmp_path: Path) -> None:
+    store = tmp_path / "store"
+    store.mkdir()
+    live, rescue = free_address(), free_address()
+    terminal.environment |= {"WALRUS_INTERNAL_LISTEN": "0", "WALRUS_HTTP_LISTEN": "0", "WALRUS_BOOTSTRAP": live}
+    serve_live = f"walrusmq serve --listen {live} --remote-storage-url {store.as_uri()}"
+
+    terminal.serve(serve_live)
+    terminal.run("walrusmq produce orders tea milk; walrusmq consume orders --group billing --max 1")
+    terminal.close()  # which takes a snapshot
+    snapshot = max(store.glob("*/snapshots/*"))
+    terminal.serve(serve_live)
+    terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
+
+    recipe = snippets("docs/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
+    serve, copy = commands(recipe.replace("SNAPSHOT_URL", snapshot.as_uri()))
+    terminal.serve(serve)
+    terminal.run(copy)
+
+    assert terminal.run("walrusmq consume orders; walrusmq consume other") == "tea\nmilk\nlater\n"
+    assert terminal.run("walrusmq consume orders --group billing") == "milk\n"
 
 
 WHOLE_NODES = ("--growth", "--merges", "--brokers", "--store")

@@ -9,6 +9,7 @@ first, until one fails. With a REGEX, only the mutants whose description matches
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import importlib
 import inspect
@@ -95,6 +96,7 @@ def in_child(work):
     reading, writing = os.pipe()
     if not (pid := os.fork()):
         try:
+            os.setpgid(0, 0)
             os.write(writing, json.dumps(work()).encode())
         finally:
             os._exit(0)
@@ -102,6 +104,8 @@ def in_child(work):
     with open(reading) as pipe:
         answer = pipe.read()
     was_stopped = os.WIFSIGNALED(os.waitpid(pid, 0)[1])
+    with contextlib.suppress(ProcessLookupError):  # the brokers of a test that has failed or hung
+        os.killpg(pid, signal.SIGKILL)
     return None if was_stopped else json.loads(answer)
 
 
@@ -135,14 +139,17 @@ def survey(items, functions):
     return found
 
 
-def first_failure(mutant, tests):
-    """The id of the first test that fails with the mutant, or an empty text."""
+def first_failure(mutant, tests, longest_s):
+    """The id of the first test that fails with the mutant, or an empty text.
+
+    Any test may have to set up a shared fixture, for which the longest one has paid in the survey.
+    """
     compiled = compile(mutant.source, "mutant", "exec")
     mutant.function.__code__ = [each for each in compiled.co_consts if isinstance(each, CodeType)][-1]
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
-    for item, wall_s in tests:
-        signal.setitimer(signal.ITIMER_REAL, 3 * wall_s + SLACK_S)
-        if not passes(item, None):
+    for (item, wall_s), (next_item, _) in zip(tests, [*tests[1:], (None, 0)], strict=True):
+        signal.setitimer(signal.ITIMER_REAL, 3 * wall_s + longest_s + SLACK_S)
+        if not passes(item, next_item):
             return item.nodeid
     return ""
 
@@ -175,6 +182,7 @@ class Mutations:
         for item, (has_passed, cpu_s, wall_s, lines) in zip(session.items, surveyed, strict=True):
             assert has_passed, f"{item.nodeid} fails without a mutant"
             tests.append((item, cpu_s, wall_s, set(map(tuple, lines))))
+        longest_s = max(wall_s for _, _, wall_s, _ in tests)
         kills = Counter()
         for mutant in (each for each in mutants if re.search(self._pattern, each.description)):
             lines = {(mutant.function.__code__.co_filename, line) for line in mutant.lines}
@@ -186,7 +194,7 @@ class Mutations:
                     chosen.append((item, wall_s))
                     spent_s += cpu_s
             chosen.sort(key=lambda test: -kills[mutant.function, test[0].nodeid])
-            killer = in_child(partial(first_failure, mutant, chosen)) if chosen else ""
+            killer = in_child(partial(first_failure, mutant, chosen, longest_s)) if chosen else ""
             kills[mutant.function, killer] += 1
             outcome = "hung" if killer is None else "killed" if killer else "survived"
             self.counts[outcome] += 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int64, String
-from walrusmq.protocol.schema import field, message
+from walrusmq.protocol.schema import Request, field, message
 
 
 class Step(IntEnum):
@@ -20,7 +20,7 @@ class Step(IntEnum):
 
 
 @message(api_key=10110, kind="request", versions="0", flexible="0+")
-class LastUploadRequest:
+class LastUploadRequest(Request["LastUploadResponse"]):
     """The sender exits within ``exit_ms``."""
 
     step: int = field(Int8, "0+")
