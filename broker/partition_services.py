@@ -125,6 +125,7 @@ class PartitionServices:
             remote_reader=self.remote_reads,
             on_corruption=self._report_corruption,
             journals_starts=lambda: parts.image.supports(Feature.JOURNALED_STARTS),
+            stores_sums=lambda: parts.image.supports(Feature.STORED_SUMS),
             report_loss=cluster.report_loss,
             on_failed_sync=lambda: self.replication().report_failed_sync(),
         )

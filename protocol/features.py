@@ -63,6 +63,8 @@ class Feature(Enum):
     """A member's edit changes the cluster's value, and only an edit can make it keep less."""
     FORWARDED_ANSWERS = 10, "forwarded admin requests"
     """A former leader or coordinator asks the current one, and a listing names the shards that it covers."""
+    STORED_SUMS = 10, "stored checksums of small batches"
+    """A log's running checksums are kept in a `.sums` file."""
 
     def __init__(self, level: int, label: str) -> None:
         self.level = level

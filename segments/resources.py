@@ -87,6 +87,8 @@ class NodeCallbacks(NamedTuple):
     """Requests the repair of a corrupt sealed log."""
     journals_starts: Callable[[], bool] = lambda: False
     """Says whether the journal may hold a segment's first files, which earlier releases can't replay."""
+    stores_sums: Callable[[], bool] = lambda: False
+    """Says whether a log may get a `.sums` file, which earlier releases don't know."""
     report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[bool]] = _report_nowhere
     """Tells the cluster that this node may have lost acknowledged records: see `Cluster.report_loss`."""
     on_failed_sync: Callable[[], object] | None = None

@@ -93,7 +93,8 @@ def begin_checkpoint(
 
     def write() -> None:
         assert log.synced_position >= point.position, "a checkpoint vouches only for synced bytes"
-        blocks = log.index_files.next_blocks(log.indexes, point.position, point.end_offset)
+        with_sums = resources.callbacks.stores_sums()
+        blocks = log.index_files.next_blocks(log.indexes, point.position, point.end_offset, with_sums=with_sums)
         work = partial(log.write_checkpoint, blocks, point, snapshot)
         resources.file_thread(log.folder).start(f"a checkpoint of {log.file.path}", work)
 

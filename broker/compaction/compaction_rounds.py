@@ -310,6 +310,7 @@ class CompactionRounds:
             ),
             _WhileLed(self._pace, partition),
             crossing_aborts(partition),
+            with_sums=self._store.resources.callbacks.stores_sums(),
         )
 
     async def _restore_gaps(self, partition: Partition, segments: Sequence[SealedSegment]) -> None:

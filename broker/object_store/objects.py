@@ -82,6 +82,7 @@ class Table:
         indexes = SegmentIndexes(block.first_offset)
         indexes.offsets.relative_offsets = self.offsets[block.first_entry : block.end_entry]
         indexes.offsets.positions = self.positions[block.first_entry : block.end_entry]
+        indexes.offsets.load_sums(b"")
         indexes.max_timestamp = block.max_timestamp
         return indexes
 

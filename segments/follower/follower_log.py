@@ -176,7 +176,8 @@ class FollowerLog:
             raise KafkaStorageError(f"a sync of {self} has failed: {error}")
 
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
-            blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset)
+            with_sums = self._resources.callbacks.stores_sums()
+            blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset, with_sums=with_sums)
             self._resources.file_thread(log.folder).start(
                 f"writing the indexes of {self}", partial(log.index_files.write, blocks)
             )
@@ -272,6 +273,7 @@ class FollowerLog:
                         marker = self._track_transaction(read(header.size_bytes, position), header)
                     producers.observe(header, now_ms, marker)
                 log.advance(header.size_bytes, header.last_offset_delta + 1, header.max_timestamp)
+                log.indexes.offsets.add_bytes(read(header.size_bytes, position))
         except CorruptLog as corruption:
             log.undo_write()
             self._fail(f"got {corruption}", CorruptAppend)

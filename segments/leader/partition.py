@@ -308,6 +308,7 @@ class Partition(ReadablePartition):
         log = self.log
         base_offset = log.end_offset
         log.advance(size, entries, max_timestamp)
+        log.indexes.offsets.add_bytes(batch)
         end_offset = log.end_offset
 
         if producer_id >= 0:

@@ -3,10 +3,14 @@
 A block holds the entries for a range of the log, in two columns, and the position where that range ends. Blocks cover
 only synced data, and are never synced themselves. The checksum detects a torn or invalid block, and the rest is then
 rebuilt from the log.
+
+A log of small batches also has a `.sums` file, with four bytes for each entry of its offset index. It needs neither
+blocks nor a rebuild, because a wrong sum only sends a read to the slower check (see `running_sums`).
 """
 
 from __future__ import annotations
 
+import logging
 import sys
 from array import array
 from dataclasses import dataclass
@@ -16,8 +20,10 @@ from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.disk.whole_files import write_exactly
 from walrusmq.segments.log.indexes import SegmentIndexes
-from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder
+from walrusmq.segments.log.partition_folder import INDEX, SUMS, TIMES, PartitionFolder
 from walrusmq.segments.log.small_files import little_endian, read_derived
+
+logger = logging.getLogger("walrusmq.segments")
 
 SMALL_REST_BYTES = 64 << 10
 """How much of a log's tail may be missing from the index files.
@@ -77,16 +83,19 @@ class IndexBlocks:
     index_at: int
     times: bytes
     times_at: int
+    sums: bytes = b""
+    sums_at: int = 0
 
 
 class IndexFiles:
-    """Tracks the two index files. `next_blocks` is called on the loop, `write` on the file thread."""
+    """Tracks the index files. `next_blocks` is called on the loop, `write` on the file thread."""
 
     __slots__ = (
         "_files",
         "_index_bytes",
         "_index_entries",
         "_index_path",
+        "_sums_path",
         "_times_bytes",
         "_times_entries",
         "_times_path",
@@ -97,6 +106,7 @@ class IndexFiles:
         self._files = files
         self._index_path = folder.file(segment_id, INDEX, generation)
         self._times_path = folder.file(segment_id, TIMES, generation)
+        self._sums_path = folder.file(segment_id, SUMS, generation)
         self._index_bytes = self._times_bytes = 0
         self._index_entries = self._times_entries = 0
         self.covered = 0
@@ -115,12 +125,22 @@ class IndexFiles:
             indexes, _, _ = self._decode(index_data, times_data, first_offset, covered)
 
         indexes.offsets.truncate(covered)
+        if indexes.offsets:
+            indexes.offsets.load_sums(self._read_sums())
+
         self._index_entries = len(indexes.offsets)
         self._times_entries = len(indexes.times)
         if indexes.times:
             indexes.max_timestamp = indexes.times.timestamps[-1]
         self.covered = covered
         return indexes, covered
+
+    def _read_sums(self) -> bytes:
+        try:
+            return read_derived(self._files, self._sums_path)
+        except OSError as error:
+            logger.info("%s can't be read, so reads of its log take longer: %s", self._sums_path, error)
+            return b""
 
     def synced_bytes(self) -> int:
         """How much of the log the offset index proves to have been synced. Raises OSError."""
@@ -146,8 +166,13 @@ class IndexFiles:
         """Whether enough log before `position` is unindexed to justify a write or a warning."""
         return position - self.covered > SMALL_REST_BYTES
 
-    def next_blocks(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
-        """Encode the entries that aren't in the files yet, up to position `covered`, which is at `end_offset`."""
+    def next_blocks(
+        self, indexes: SegmentIndexes, covered: int, end_offset: int, *, with_sums: bool = False
+    ) -> IndexBlocks:
+        """Encode the entries that aren't in the files yet, up to position `covered`, which is at `end_offset`.
+
+        ``with_sums`` needs `Feature.STORED_SUMS`, because earlier releases would never remove that file.
+        """
         offsets = indexes.offsets
         times = indexes.times
         entries = offsets.count_before(covered)
@@ -159,6 +184,9 @@ class IndexFiles:
             encode_block((times.timestamps, times.relative_offsets), self._times_entries, time_entries, covered),
             self._times_bytes,
         )
+        if with_sums and any(sums := offsets.sums[self._index_entries : entries]):
+            blocks.sums = little_endian(sums).tobytes()
+            blocks.sums_at = self._index_entries * _CRC_BYTES
 
         self._index_entries = entries
         self._times_entries = time_entries
@@ -171,6 +199,11 @@ class IndexFiles:
         """Append the blocks to the files. Raises OSError."""
         self._write(self._index_path, blocks.index, blocks.index_at)
         self._write(self._times_path, blocks.times, blocks.times_at)
+        if blocks.sums:
+            try:
+                self._write(self._sums_path, blocks.sums, blocks.sums_at)
+            except OSError as error:
+                logger.info("%s can't be written, so reads of its log take longer: %s", self._sums_path, error)
 
     def _write(self, path: str, block: bytes, position: int) -> None:
         fd = self._files.open(path, create=True)

@@ -23,6 +23,7 @@ TOPIC_NAME_FILE = "topic"
 LOG = "log"
 INDEX = "index"
 TIMES = "times"
+SUMS = "sums"
 PRODUCERS = "producers"
 CHECKPOINT = "checkpoint"
 ABORTS = "aborts"
@@ -30,7 +31,7 @@ GAPS = "gaps"
 FLOOR = "floor"
 UNSYNCED = "unsynced"
 """Marks a log whose sync failed. The page cache may hold data that it wrongly considers written."""
-INDEXES = (INDEX, TIMES, ABORTS)
+INDEXES = (INDEX, TIMES, SUMS, ABORTS)
 OF_A_LOG = (LOG, *INDEXES, GAPS)
 """The files that exist once per generation of a segment."""
 OF_A_SEGMENT = (PRODUCERS, CHECKPOINT, UNSYNCED, FLOOR)

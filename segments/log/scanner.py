@@ -7,7 +7,7 @@ offset and the epoch are compared with what the metadata says about the log, whi
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from walrusmq.protocol.records.crc import crc32c
@@ -21,11 +21,6 @@ SKIM_BLOCK_BYTES = 64 << 10
 """How much `skim_log` reads at once."""
 SMALL_BATCH_BYTES = 8 << 10
 """The largest batch that is worth skimming. A batch that crosses the end of a block is read twice."""
-TINY_BATCH_BYTES = 2 << 10
-"""Up to this size, one checksum of a whole block costs far less than checking its batches."""
-
-KnownBlocks = MutableMapping[tuple[int, int | None, int, int], tuple[int, int, int]]
-"""The results of `_skim_block`, by the block's first offset, leader epoch, size and checksum."""
 
 
 class LogPlace(NamedTuple):
@@ -52,6 +47,11 @@ class LogPlace(NamedTuple):
     """
     epochs: tuple[EpochSpan, ...] = ()
     """In a merged log, these take the place of `leader_epoch`, which is the last of them."""
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the log has one epoch and no listed gaps, as `skim_block` expects."""
+        return len(self.epochs) <= 1 and (self.gaps is None or not self.gaps.starts)
 
     @classmethod
     def of_sealed(cls, segment: SealedSegment, gaps: Gaps | None) -> LogPlace:
@@ -98,34 +98,18 @@ def scan_log(
         yield found
 
 
-def skim_log(
-    read: Read, position: int, end: int, next_offset: int, place: LogPlace, known: KnownBlocks
-) -> Iterator[tuple[int, int, int]]:
+def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> Iterator[tuple[int, int, int]]:
     """Verify small batches faster than `scan_log`, for a caller that doesn't need their headers. Raises OSError.
 
     After each block, this yields the position and the offset that it has reached, and how many batches it has checked
-    one by one. A block that is ``known`` from an earlier call is read again, and one checksum shows it to be unchanged.
+    one by one.
 
     It stops shortly before `end`, at a block that begins with a large batch, and at any batch with an unexpected
     offset, epoch or checksum. The caller must continue there with `scan_log`, which alone decides what is corruption.
     """
-    if (place.gaps is not None and len(place.gaps.starts) > 0) or len(place.epochs) > 1:
-        return
-
-    while end - position > SMALL_BATCH_BYTES:
-        first = header_at(read, position, end)
-        if first is None or not HEADER_BYTES <= first.size_bytes <= SMALL_BATCH_BYTES:
-            return
-
-        # Blocks end at fixed positions, so that readers share them wherever they began.
-        first_end = position + first.size_bytes
-        block_end = first_end + -first_end % SKIM_BLOCK_BYTES
-        block = read(min(block_end, end) - position, position)
-
-        if first.size_bytes <= TINY_BATCH_BYTES:
-            size, next_offset, batches = _skim_unless_known(block, next_offset, place.leader_epoch, known)
-        else:
-            size, next_offset, batches = _skim_block(block, next_offset, place.leader_epoch)
+    while place.is_plain and small_batch_at(read, position, end) is not None:
+        block = read(min(SKIM_BLOCK_BYTES, end - position), position)
+        size, next_offset, batches = skim_block(block, next_offset, place.leader_epoch)
         if not size or next_offset > place.end_offset:
             return
 
@@ -133,20 +117,13 @@ def skim_log(
         yield position, next_offset, batches
 
 
-def _skim_unless_known(
-    block: bytes, next_offset: int, leader_epoch: int | None, known: KnownBlocks
-) -> tuple[int, int, int]:
-    """Like `_skim_block`. A known block counts no batches."""
-    key = next_offset, leader_epoch, len(block), crc32c(block)
-    if key in known:
-        size, end_offset, _ = known[key]
-        return size, end_offset, 0
-
-    skimmed = known[key] = _skim_block(block, next_offset, leader_epoch)
-    return skimmed
+def small_batch_at(read: Read, position: int, end: int) -> BatchHeader | None:
+    """The unverified header at `position`, if its batch is small and enough follows for a skim to pay off."""
+    header = header_at(read, position, end) if end - position > SMALL_BATCH_BYTES else None
+    return header if header is not None and HEADER_BYTES <= header.size_bytes <= SMALL_BATCH_BYTES else None
 
 
-def _skim_block(block: bytes, next_offset: int, leader_epoch: int | None) -> tuple[int, int, int]:
+def skim_block(block: bytes, next_offset: int, leader_epoch: int | None) -> tuple[int, int, int]:
     """Return the size, the end offset and the number of the intact batches with which a block begins."""
     at = batches = 0
     size = len(block)

@@ -37,8 +37,8 @@ logger = logging.getLogger("walrusmq.segments")
 
 INLINE_REBUILD_BYTES = 256 << 10
 """If at most this much log must be scanned, an index is rebuilt during the read. Otherwise a thread rebuilds it."""
-MAX_INDEX_CACHE_BYTES = 16 << 20
-"""Enough for the indexes of several GB of log. Those of a 100 MB segment take up to 0.6 MB."""
+MAX_INDEX_CACHE_BYTES = 19 << 20
+"""Enough for the indexes of several GB of log. Those of a 100 MB segment take up to 0.7 MB."""
 THINNED_ENTRIES = 4096
 """When the cache is full, a larger index shrinks to this many entries (0.1 MB) before it is evicted."""
 ENTRY_OVERHEAD_BYTES = 1024

@@ -9,23 +9,22 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.records.scan import Read
 from walrusmq.runtime.disk.files import Files
-from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.indexes import OffsetIndex
-from walrusmq.segments.log.scanner import KnownBlocks, LogPlace, scan_log, skim_log
+from walrusmq.segments.log.running_sums import follow_sums
+from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
 
 BUDGET_BYTES = 8 << 20
 """How much is verified for one response. That holds the event loop for 3 to 11 ms."""
 BATCH_COST_BYTES = 4096
 SKIMMED_BATCH_COST_BYTES = 2560
 """How much of the budget each batch uses in addition to its size, in `scan_log` and in the faster `skim_log`."""
-MAX_KNOWN_BLOCKS = 4096
-"""How many skimmed blocks are remembered for further readers. They stand for 256 MiB, and take about 2 MB."""
 FRESH_S = 10.0
 """How long bytes are trusted after they were written. They come from the page cache then, and not from the disk."""
 KEEP_VERDICT_S = 10.0
@@ -69,7 +68,6 @@ class ReadVerifier:
         self.files = files
         self._searches = searches
         self._left_bytes = BUDGET_BYTES
-        self._known_blocks: KnownBlocks = BoundedDict(MAX_KNOWN_BLOCKS)
         self._verdicts: dict[tuple[object, int], asyncio.Future[tuple[int, int]]] = {}
         """The running and recent verifications of large batches, by open file and position."""
         self._unused: dict[tuple[object, int], asyncio.TimerHandle] = {}
@@ -100,9 +98,9 @@ class ReadVerifier:
         size = 0
         try:
             if region.size <= BUDGET_BYTES:
-                size, cost = scan(self._known_blocks)
+                size, cost = scan(index)
             else:
-                size, cost = self._scan_on_thread(region, partial(scan, {}), when_ready)
+                size, cost = self._scan_on_thread(region, partial(scan, None), when_ready)
         finally:
             if not size:
                 region.handle.unpin()
@@ -114,18 +112,18 @@ class ReadVerifier:
         return region
 
     def _scan(
-        self, region: FileRegion, offset: int, begin: int, place: LogPlace, budget: int, known: KnownBlocks
+        self, region: FileRegion, offset: int, begin: int, place: LogPlace, budget: int, index: OffsetIndex | None
     ) -> tuple[int, int]:
         """Verify a region, starting at the index entry before it.
 
-        Returns the region's verified size, and the budget used. Safe on any thread that has its own ``known``.
+        Returns the region's verified size, and the budget used. Without an ``index``, it is safe on any thread.
         """
         start = region.position
         end = region.position + region.size
         cost = 0
         read = partial(self.files.pread, region.handle.fd)
 
-        for position, next_offset, batches in skim_log(read, begin, end, offset, place, known):
+        for position, next_offset, batches in _verify_quickly(read, begin, end, offset, place, index):
             cost += position - begin + batches * SKIMMED_BATCH_COST_BYTES
             begin = position
             offset = next_offset
@@ -166,3 +164,14 @@ class ReadVerifier:
     def _forget(self, key: tuple[object, int]) -> None:
         del self._verdicts[key]
         self._unused.pop(key, None)
+
+
+def _verify_quickly(
+    read: Read, position: int, end: int, offset: int, place: LogPlace, index: OffsetIndex | None
+) -> Iterator[tuple[int, int, int]]:
+    """Follow the index's sums as far as they lead, and skim the rest. Yields what `skim_log` does."""
+    if index is not None:
+        for reached in follow_sums(read, index, position, end, place):
+            position, offset, _ = reached
+            yield reached
+    yield from skim_log(read, position, end, offset, place)

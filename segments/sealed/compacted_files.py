@@ -179,10 +179,18 @@ class CompactedFiles:
     """
 
     def __init__(
-        self, files: Files, folder: PartitionFolder, rules: CompactionRules, pace: Pace, crossing: Aborts = NO_ABORTS
+        self,
+        files: Files,
+        folder: PartitionFolder,
+        rules: CompactionRules,
+        pace: Pace,
+        crossing: Aborts = NO_ABORTS,
+        *,
+        with_sums: bool = False,
     ) -> None:
         """`crossing` has the partition's aborted transactions that span segments, including the open segment."""
         self._crossing = crossing
+        self._with_sums = with_sums
         self._outcomes = Outcomes()
         self._files = files
         self._folder = folder
@@ -251,7 +259,7 @@ class CompactedFiles:
 
             if not is_writing:
                 self._copy_start(segment, unchanged_bytes, writer)
-            return writer.finish()
+            return writer.finish(with_sums=self._with_sums)
         except BaseException:
             writer.discard()
             raise
@@ -273,7 +281,7 @@ class CompactedFiles:
                     if header.record_count or self._rules.is_producers_end(header) or piece is pieces[-1]:
                         epochs.add(header.partition_leader_epoch)
                         writer.add(RetainedBatch(data, header, is_as_it_was=True))
-            return replace(writer.finish(), epochs=merge_pieces(pieces, epochs).epochs)
+            return replace(writer.finish(with_sums=self._with_sums), epochs=merge_pieces(pieces, epochs).epochs)
         except BaseException:
             writer.discard()
             raise
@@ -368,6 +376,7 @@ class _Writer:
         if header.max_timestamp > self._indexes.max_timestamp:
             self._max_timestamp_offset = header.base_offset
         self._indexes.add_batch(header.base_offset, self._position + self._waiting_bytes, header.max_timestamp)
+        self._indexes.offsets.add_bytes(kept.data)
         if header.record_count:
             self._max_timestamp = max(self._max_timestamp, header.max_timestamp)
 
@@ -376,7 +385,7 @@ class _Writer:
         if self._waiting_bytes >= WRITE_BYTES:
             self._write()
 
-    def finish(self) -> SealedSegment:
+    def finish(self, *, with_sums: bool = False) -> SealedSegment:
         """Sync the file, and return its metadata."""
         self._write()
         files = self._files
@@ -394,7 +403,8 @@ class _Writer:
 
         index_files = IndexFiles(files, self._folder, segment.id, self._generation)
         if index_files.are_behind(self._position):
-            index_files.write(index_files.next_blocks(self._indexes, self._position, segment.end_offset))
+            blocks = index_files.next_blocks(self._indexes, self._position, segment.end_offset, with_sums=with_sums)
+            index_files.write(blocks)
 
         aborts = self._aborts.aborts
         if aborts:

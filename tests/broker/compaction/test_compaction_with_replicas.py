@@ -42,6 +42,7 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
+from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS, PartitionFolder
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -420,3 +421,27 @@ async def test_damage_does_not_stop_the_compaction_of_records_without_timestamps
             while not nodes.partition().sealed[-1].generation:
                 await nodes[1].partitions.cleaner.compact_all()
         assert await nodes.read() == {3: b"2"}
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_sums_are_stored_only_from_their_feature_level_on_and_go_with_their_log(tmp_path, is_stored):
+    level = Feature.STORED_SUMS.level - (not is_stored)
+    async with three_nodes(tmp_path, **BY_HAND, feature_level_max=level) as nodes:
+        await create(nodes, cleanup_policy="compact")
+        await assign(nodes[0], 3)
+        await until(lambda: len(nodes[0].led.get("t", 0).log.segment.members) == 3)
+        async with await Wire.to(nodes[0]) as wire:
+            for key in b"aabcdefghij":
+                await put_batch(wire, encode_batch([Record(0, 1000, bytes([key]), bytes(8000))]))
+        await roll(nodes, "t", 1)
+        await copied(nodes, 3)
+
+        paths = [log_of(node).with_suffix(".sums") for node in nodes]
+        await until(lambda: all(path.with_suffix(".times").exists() for path in paths))
+        await asyncio.gather(*(node.store.background.drained() for node in nodes))
+        (sums,) = {content(path) for path in paths}
+        assert bool(sums) == is_stored
+
+        await nodes[0].partitions.cleaner.compact_all()
+        await until(lambda: not any(path.exists() for path in paths))
+        assert log_of(nodes[0]).with_suffix(".sums").exists() == is_stored

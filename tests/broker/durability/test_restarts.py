@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 STARTS = 20
 PARTITIONS = 3
 BATCHES_EACH_LIFE = 15
-SIDE_FILES = ("*.index", "*.times", "*.producers", "*.checkpoint")
+SIDE_FILES = ("*.index", "*.times", "*.sums", "*.producers", "*.checkpoint")
 
 
 class _Expected:

@@ -79,13 +79,11 @@ def test_skimming_never_passes_a_batch_that_a_scan_would_refuse(monkeypatch, blo
     monkeypatch.setattr(scanner, "SKIM_BLOCK_BYTES", block_bytes)
     monkeypatch.setattr(scanner, "SMALL_BATCH_BYTES", SIZE)
 
-    known = {}  # the intact log comes first, so each damage strikes a known block
-
     def skimmed_batches(log, place):
         arguments, scanned, count = (lambda size, at: log[at : at + size], 0, 4 * SIZE, 10, place), [], 0
         with suppress(CorruptLog):
             scanned.extend((at + header.size_bytes, header.last_offset + 1) for at, header in scan_log(*arguments))
-        for position, next_offset, _ in skim_log(*arguments, known):
+        for position, next_offset, _ in skim_log(*arguments):
             assert (position, next_offset) in scanned[count:]
             count = position // SIZE
         return count
@@ -103,17 +101,3 @@ def test_skimming_never_passes_a_batch_that_a_scan_would_refuse(monkeypatch, blo
     gaps = Gaps()
     gaps.add(11, 12)
     assert skimmed_batches(log, place._replace(gaps=gaps)) <= 1
-
-
-def test_a_reader_that_begins_elsewhere_checks_only_its_first_block_batch_by_batch(monkeypatch):
-    monkeypatch.setattr(scanner, "SKIM_BLOCK_BYTES", 10 * SIZE + 7)
-    monkeypatch.setattr(scanner, "SMALL_BATCH_BYTES", SIZE)
-    log, place, known = a_log(range(10, 50), [5] * 40), LogPlace(10, SEGMENT.leader_epoch), {}
-
-    def checked(number, offset):
-        blocks = skim_log(lambda size, at: log[at : at + size], number * SIZE, len(log), offset, place, known)
-        return [batches for _, _, batches in blocks]
-
-    assert checked(0, 10) == [10, 10, 10, 10]
-    assert checked(3, 13) == [7, 0, 0, 0]
-    assert checked(0, 11) == []

@@ -177,7 +177,7 @@ def indexes(entries: int) -> SegmentIndexes:
     made = SegmentIndexes(0)
     for number in range(entries + 1):
         made.add_batch(number, number * 4096, number)
-    assert made.size_bytes == entries * 24
+    assert made.size_bytes == entries * 28
     return made
 
 
@@ -216,7 +216,7 @@ async def test_a_backlog_in_many_large_segments_loads_each_index_once(tmp_path, 
         await roll(partition, image)
     await store.stop()
     store = a_store(tmp_path)
-    store.resources.index_cache = IndexCache(3 * ENTRY_OVERHEAD_BYTES + 24 * 50)
+    store.resources.index_cache = IndexCache(3 * ENTRY_OVERHEAD_BYTES + 28 * 50)
     partition, load, loads = a_partition(store, image), index_files.IndexFiles.load, []
     monkeypatch.setattr(index_files.IndexFiles, "load", lambda *arguments: loads.append(1) or load(*arguments))
     for offset in (first + step for step in range(40) for first in (0, 40, 80)):

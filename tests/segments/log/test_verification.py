@@ -27,7 +27,7 @@ from support.segments.segment_stores import (
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
-from walrusmq.segments.log import scanner, verification
+from walrusmq.segments.log import running_sums, scanner, verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.resources import NodeCallbacks
@@ -195,7 +195,9 @@ async def test_a_long_backlog_of_small_batches_is_verified_within_the_budget(tmp
     partition = a_partition(store, image, NEVER)
     log = append_numbers(partition, 300)
     await roll(partition, image)
-    assert 45 * SIZE < len(read_bytes(partition, 0)) < 60 * SIZE
+    with monkeypatch.context() as without_sums:
+        without_sums.setattr(running_sums, "SUM_BLOCK_BYTES", 0)
+        assert 45 * SIZE < len(read_bytes(partition, 0)) < 60 * SIZE
     assert offsets(partition) == list(range(300))
     flip(log, 7 * SIZE + FIELDS[field])
     assert offsets(partition) == [each for each in range(300) if each != 7]

@@ -133,7 +133,11 @@ class Damage:
             [path for path in opened if machine.disk.content(path)],
             [path for path in files if "/journal" in path],
             [path for path in files if path.startswith(f"{METADATA}/")],
-            [path for path in files if path.endswith((".index", ".times", ".checkpoint", ".producers", ".aborts"))],
+            [
+                path
+                for path in files
+                if path.endswith((".index", ".times", ".sums", ".checkpoint", ".producers", ".aborts"))
+            ],
             files,
             folders,
         ]

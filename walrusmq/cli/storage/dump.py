@@ -30,7 +30,7 @@ EXAMPLES = """
 BATCH_ROW = "{:>10}  {:<19}  {:>7}  {:>8}  {:<24}  {:<6}  {:>5}  {}"
 INDEX_ROW = "{:>10}  {:<19}  {}"
 ABORT_ROW = "{:>10}  {:<19}  {}"
-COMPANIONS = ".index", ".times", ".aborts", ".producers", ".checkpoint"
+COMPANIONS = ".index", ".times", ".sums", ".aborts", ".producers", ".checkpoint"
 CODECS = {int(codec): codec.name.lower() for codec in Codec}
 
 
