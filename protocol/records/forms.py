@@ -13,8 +13,9 @@ from typing import Any
 
 from walrusmq.protocol.records.varints import read_varint
 
-FORM_OFFSETS = range(64, 8192)
-"""The offset deltas that take two bytes. Only their records have forms."""
+ONE_BYTE_OFFSETS = 64
+TWO_BYTE_OFFSETS = 8192
+"""The offset deltas below these fit into one byte, and into two. Later records have no forms."""
 MAX_SKIMMED_HEADERS = 20
 MAX_HEADER_BYTES = 1024
 """The limits on the headers of one record. The second also limits the entries of `header_forms`."""
@@ -55,25 +56,30 @@ def field_spans() -> list[int]:
 
 @cache
 def offset_codes() -> list[int]:
-    """By offset delta, its varint of two bytes in little-endian order."""
-    return [second * 256 + first for second in range(0x80) for first in range(0x80, 256, 2)]
+    """By offset delta, its varint in little-endian order."""
+    long = [second * 256 + first for second in range(1, 0x80) for first in range(0x80, 256, 2)]
+    return [*range(0, 0x80, 2), *long]
 
 
 @cache
-def record_forms(length_bytes: int, time_bytes: int, *, reads_keys: bool, allows_null_keys: bool) -> Forms:
-    """The forms of records whose length and timestamp delta have these widths.
+def record_forms(time_bytes: int, offset_bytes: int, *, reads_keys: bool, allows_null_keys: bool) -> list[Forms]:
+    """The forms of records whose deltas have these widths: for a length of one byte, and for one of two.
 
     Without ``reads_keys``, every key is read as empty. The reader for a key without a form raises `struct.error`.
     """
-    forms: Forms = [(Struct(f"{NO_SPAN}x").unpack_from, 0)] * 256
-    for key_bytes in range(64):
-        key = f"{key_bytes}s" if reads_keys else f"0s{key_bytes}x"
-        form = Struct(f"<H{length_bytes - 1}x{time_bytes}sHx{key}H")
-        forms[key_bytes * 2] = form.unpack_from, form.size - 2
+    offset = "B" if offset_bytes == 1 else "H"
+    by_length = []
+    for start in "H", "Hx":  # the length and the attributes
+        forms: Forms = [(Struct(f"{NO_SPAN}x").unpack_from, 0)] * 256
+        for key_bytes in range(64):
+            key = f"{key_bytes}s" if reads_keys else f"0s{key_bytes}x"
+            form = Struct(f"<{start}{time_bytes}s{offset}x{key}H")
+            forms[key_bytes * 2] = form.unpack_from, form.size - 2
 
-    if allows_null_keys:
-        forms[NULL] = forms[0]
-    return forms
+        if allows_null_keys:
+            forms[NULL] = forms[0]
+        by_length.append(forms)
+    return by_length
 
 
 def learn_headers(records: bytes, start: int, size_bytes: int) -> None:

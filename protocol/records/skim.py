@@ -13,9 +13,10 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import InvalidRecord
 from walrusmq.protocol.records.forms import (
-    FORM_OFFSETS,
     MAX_SKIMMED_HEADERS,
     NULL,
+    ONE_BYTE_OFFSETS,
+    TWO_BYTE_OFFSETS,
     field_spans,
     header_forms,
     learn_headers,
@@ -29,7 +30,7 @@ MAX_SKIMMED_RECORDS = 50_000
 """Together with `MAX_SKIMMED_HEADERS`, this keeps a batch within the limits of `walk`."""
 RECORDS_BEFORE_PAUSE = 64
 FORMS_BEFORE_PAUSE = 256
-MIN_FORM_RECORDS = 32
+MIN_FORM_RECORDS = 24
 """Forms pay off if they fit so many records in a row. Each time that they don't, they are left aside for longer."""
 
 _TOO_FAR = 1 << 40
@@ -55,16 +56,17 @@ def skim(
         return None
 
     deltas: set[int] = set()
-    at = done = null_keys = 0
-    next_try = backoff = FORM_OFFSETS.start
-    forms_end = min(count, FORM_OFFSETS.stop)
+    at = done = null_keys = next_try = 0
+    backoff = RECORDS_BEFORE_PAUSE
+    forms_end = min(count, TWO_BYTE_OFFSETS)
     try:
         while done < count:
             pause()
             if next_try <= done <= forms_end - MIN_FORM_RECORDS:
-                indexes = range(done, min(done + FORMS_BEFORE_PAUSE, forms_end))
+                stop = ONE_BYTE_OFFSETS if done < ONE_BYTE_OFFSETS else done + FORMS_BEFORE_PAUSE
+                indexes = range(done, min(stop, forms_end))
                 at, done = _skim_by_forms(records, at, indexes, deltas, keys, has_null_keys=null_keys > 0)
-                if done - indexes.start < MIN_FORM_RECORDS:
+                if done < min(indexes.start + MIN_FORM_RECORDS, stop):
                     next_try = done + backoff
                     backoff *= 2
             else:
@@ -116,11 +118,12 @@ def _skim_by_forms(
     """
     time_at = read_varint(records, at)[1] + 1
     time_bytes = read_varint(records, time_at)[1] - time_at
+    offset_bytes = 1 if indexes.start < ONE_BYTE_OFFSETS else 2
+
     reads_keys = keys is not None
     allows_null_keys = has_null_keys and not reads_keys
-    short = record_forms(1, time_bytes, reads_keys=reads_keys, allows_null_keys=allows_null_keys)
-    long = record_forms(2, time_bytes, reads_keys=reads_keys, allows_null_keys=allows_null_keys)
-    short_key_at = time_bytes + 4  # the length and the attributes take one byte each, and the offset delta two
+    short, long = record_forms(time_bytes, offset_bytes, reads_keys=reads_keys, allows_null_keys=allows_null_keys)
+    short_key_at = 2 + time_bytes + offset_bytes  # the length and the attributes take one byte each
     long_key_at = short_key_at + 1
 
     spans = field_spans()

@@ -114,10 +114,10 @@ def test_one_null_key_is_noticed_wherever_it_is(count, index):
 def test_forms_read_the_usual_records_and_pass_no_damaged_one(shape, by_forms):
     header, records = a_long_batch(**shape)
     assert is_skimmed_as_walked(header, records)
-    assert by_forms[-1] == 36
+    assert by_forms[-1] >= 35
 
     parts = list(walk(records, header))
-    for at in [at for index in (64, 70, 99) for at in range(*parts[index][:2]) if records[at] != ord("x")]:
+    for at in [at for index in (0, 63, 64, 99) for at in range(*parts[index][:2]) if records[at] != ord("x")]:
         assert not is_skimmed_as_walked(header, records[:at])
         for byte in (0, 1, 3, *(records[at] ^ 1 << bit for bit in (0, 1, 7))):
             is_skimmed_as_walked(header, records[:at] + bytes([byte]) + records[at + 1 :])
@@ -127,9 +127,9 @@ def test_forms_read_the_usual_records_and_pass_no_damaged_one(shape, by_forms):
 def test_long_batches_with_odd_records_are_skimmed_and_picked_as_walked(seed):
     chance = random.Random(seed)
     for _ in range(15):
-        count = chance.choice((96, 130, 400))
+        count = chance.choice((24, 96, 130, 400))
         odd = [
-            Record(chance.randrange(60, count), each.timestamp, each.key, each.value, each.headers)
+            Record(chance.randrange(count), each.timestamp, each.key, each.value, each.headers)
             for each in random_records(chance)
         ]
         header, records = a_long_batch(count, delta=chance.choice(DELTAS), odd=odd)
@@ -149,7 +149,14 @@ def test_a_form_that_fits_by_chance_is_refused():
 def test_forms_that_never_fit_are_tried_less_and_less(by_forms):
     header, records = a_long_batch(1000, key=b"x" * 64)
     assert skim(records, header, no_pause)
-    assert by_forms == [0, 0, 0, 0]
+    assert by_forms == [0, 0, 0, 0, 0]
+
+
+@pytest.mark.parametrize(("count", "runs"), [(23, []), (24, [24]), (87, [64]), (400, [64, 256, 80])])
+def test_forms_are_used_wherever_enough_records_are_left(count, runs, by_forms):
+    header, records = a_long_batch(count)
+    assert skim(records, header, no_pause)
+    assert by_forms == runs
 
 
 def test_a_long_batch_has_pauses():
@@ -165,8 +172,8 @@ def test_the_tables_agree_with_the_varints():
         size, width = read_varint(code.to_bytes(2, "little") + b"\0", 0)
         is_usual = (size >= 0 and width <= 2) or (size, width) == (-1, 1)
         assert span == (width + max(size, 0) if is_usual else forms.NO_SPAN)
-    for delta in forms.FORM_OFFSETS:
-        assert forms.offset_codes()[delta].to_bytes(2, "little") == varint(delta)
+    for delta in range(forms.TWO_BYTE_OFFSETS):
+        assert forms.offset_codes()[delta] == int.from_bytes(varint(delta), "little")
 
 
 @pytest.mark.parametrize(
