@@ -5,7 +5,7 @@ Only *due* partitions are read. The others are *idle*: they haven't changed sinc
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, lru_cache
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.fetch_errors import FetchErrors, read_refusal
@@ -42,6 +42,8 @@ from walrusmq.segments.reads.readable_partition import ReadablePartition
 READ_COMMITTED = 1
 #: A follower never sends these errors. Some clients would reset their position, or keep asking a damaged replica.
 LEFT_TO_LEADER = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.KAFKA_STORAGE_ERROR)
+#: How many encoded answers for the end of a partition are kept, so that its consumers share them.
+MAX_END_ANSWERS = 256
 
 
 class FetchReader:
@@ -107,6 +109,11 @@ class FetchReader:
             self.errors.read_again()
 
         for wanted in self.plan.subscription.due_under(self._conditions()):
+            if (watched := wanted.watched) is not None and self._has_caught_up(wanted, watched):
+                self._set_caught_up(wanted, watched)
+                yield
+                continue
+
             data = self._read_partition(wanted)
             if data.diverging_epoch.epoch >= 0 or data.preferred_read_replica >= 0:
                 self.is_enough = True
@@ -195,6 +202,32 @@ class FetchReader:
         self.plan.subscription.set_idle(wanted)
         if self.plan.session is None:
             wanted.answer = encode_partition(data, self._context.api_version)
+
+    def _has_caught_up(self, wanted: WantedPartition, partition: ReadablePartition) -> bool:
+        """Whether it is plain without a read that `_is_idle` would hold. Most fetches that follow records are such."""
+        end = partition.high_watermark
+        if wanted.fetch_offset != end or self._rack or self._is_replica or self.errors is not None:
+            return False
+
+        epochs = -1, partition.leader_epoch
+        if wanted.current_leader_epoch not in epochs or wanted.last_fetched_epoch not in epochs:
+            return False
+
+        start = partition.log_start_offset
+        if self.plan.session is not None and (wanted.sent_high_watermark, wanted.sent_log_start_offset) != (end, start):
+            return False
+
+        context = self._context
+        if read_refusal(wanted.topic, context) or context.node.led.get(wanted.topic, wanted.index) is not partition:
+            return False
+        return start <= end == partition.last_stable_offset and not partition.may_be_deposed
+
+    def _set_caught_up(self, wanted: WantedPartition, partition: ReadablePartition) -> None:
+        self._count(wanted, partition, 0)
+        self.plan.subscription.set_idle(wanted)
+        if self.plan.session is None:
+            offsets = partition.log_start_offset, partition.high_watermark
+            wanted.answer = _encode_end(wanted.index, offsets, self._is_committed_only, self._context.api_version)
 
     def _read_partition(self, wanted: WantedPartition) -> PartitionData:
         """Check the client's right, and read the partition. An error becomes part of the result."""
@@ -364,6 +397,21 @@ def encode_partition(data: PartitionData, version: int) -> EncodedElement:
     parts: list[bytes] = []
     _partition_encoder(version)(data, parts)
     return EncodedElement(b"".join(parts))
+
+
+@lru_cache(MAX_END_ANSWERS)
+def _encode_end(index: int, offsets: tuple[int, int], is_committed_only: bool, version: int) -> EncodedElement:
+    """The answer at the end of a partition without an open transaction. ``offsets`` are its start and its end."""
+    start, end = offsets
+    data = PartitionData(
+        partition_index=index,
+        high_watermark=end,
+        last_stable_offset=end,
+        log_start_offset=start,
+        aborted_transactions=[] if is_committed_only else None,
+        records=b"",
+    )
+    return encode_partition(data, version)
 
 
 @cache

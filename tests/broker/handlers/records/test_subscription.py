@@ -251,7 +251,7 @@ async def test_idle_partitions_are_neither_decoded_nor_read(
         decoded = count_calls(monkeypatch, PackedArray, "__getitem__")
         answers = answers_in(await wire.ask(from_each(entries), version))
     assert list(answers) == [("t", entry.partition) for entry in entries]
-    assert (len(reads), len(decoded)) == (1, 1)
+    assert (len(reads), len(decoded)) == (0, 1)
 
 
 @pytest.mark.parametrize("batches", [1, 2])
@@ -337,3 +337,24 @@ async def test_an_idle_consumer_learns_that_its_leader_has_lost_its_lease(
                 patch.setattr(Lease, "is_valid", False)
                 for request in fetch("t", 1), FetchRequest(session_id=session_id, session_epoch=2):
                     assert only_partition(await wire.ask(request, 12)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+@pytest.mark.parametrize("change", ["none", "current_leader_epoch", "last_fetched_epoch", "replica", "transaction"])
+@pytest.mark.parametrize("isolation_level", [0, 1])
+async def test_a_consumer_that_has_caught_up_gets_the_answer_of_a_fresh_read(
+    tmp_path: Path, change: str, isolation_level: int
+) -> None:
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", retention_ms="-1")
+        if change == "transaction":
+            write(node.led.find("t", 0, -1), 1, b"x")
+        else:
+            await put([node], "t", b"x")
+        await wire.ask(from_each([at(0, 0)]), 12)
+
+        entry = at(0, 1)
+        if change.endswith("epoch"):
+            setattr(entry, change, 99)
+        request = from_each([entry], isolation_level=isolation_level, replica_id=2 if change == "replica" else -1)
+        async with await Wire.to(node) as fresh:
+            assert await wire.ask(request, 12) == await fresh.ask(request, 12)
