@@ -11,7 +11,7 @@ import contextvars
 import inspect
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Container, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
@@ -63,20 +63,21 @@ class Blocking(Generic[C]):
 
     _client: C
     _thread: ClientThread | None = None
-    _listening: Container[threading.Thread] = ()
-    """The threads that are running a rebalance callback."""
 
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
         if (thread := self._thread) is not None:
             thread.check_caller()
-            if threading.current_thread() in self._listening:  # the first start may be waiting for this caller
+            if self._is_in_listener():  # the first start may be waiting for this caller
                 return
 
         # The lock is made only now, so that a client can be copied until it starts.
         with vars(self).setdefault("_starting", threading.RLock()):
             if self._thread is None:
                 self._start()
+
+    def _is_in_listener(self) -> bool:
+        return False
 
     def _start(self) -> None:
         self._thread = ClientThread.open(f"walrusmq {type(self).__name__}")
@@ -371,8 +372,11 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         finally:
             self._listening.remove(threading.current_thread())
 
+    def _is_in_listener(self) -> bool:
+        return threading.current_thread() in self._listening
+
     def _refuse_in_listener(self) -> None:
-        if threading.current_thread() in self._listening:
+        if self._is_in_listener():
             raise inside_a_listener()
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:

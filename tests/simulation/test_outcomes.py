@@ -214,11 +214,12 @@ async def test_a_busy_loop_starves_no_producer(world):
     async with Producer(world.node.bootstrap_servers) as producer:
         await producer.send("t", b"first")
         async with beside(serve_requests(world, 0.16)):
+            await asyncio.sleep(1)
             began = world.now_s
             for _ in range(200):
                 block(world, 0.001)
                 await producer.enqueue("t", b"value", key=b"key")
-            assert world.now_s - began < 3
+            assert world.now_s - began < 3, world.now_s - began
 
 
 @pytest.mark.parametrize("block_s", [0.3, 0.8, 3])
@@ -289,3 +290,25 @@ async def test_a_batch_waits_from_its_first_record_and_holds_up_no_rebalance(wor
             assert world.now_s - began < 10
             assert [record.partition for record in await waiting] == [1 - moved.partition]
             assert 30 <= world.now_s - began < 30.1
+
+
+@in_virtual_time
+async def test_a_job_whose_last_delivery_fails_just_before_a_close_comes_again(world):
+    address = await backlog(world, 1)
+    is_failing = asyncio.Event()
+
+    async def handle(job):
+        if job.delivery_count == 5:
+            is_failing.set()
+        raise ConnectionError
+
+    async with (
+        ShareConsumer(address, "t", group="g", auto_offset_reset="earliest") as consumer,
+        beside(consumer.process(handle, retry_delay_ms=0)),
+    ):
+        await is_failing.wait()
+        await asyncio.sleep(0.09)
+        await consumer._calls.finish()
+
+    async with ShareConsumer(address, "t", group="g") as consumer:
+        assert await consumer.getmany(timeout_ms=5000)

@@ -281,3 +281,15 @@ def test_letters_go_to_another_topic_even_if_their_origin_is_gone_or_unknown(bro
     broker.create_topic("retries")
     assert run("former", "--to", "retries").out == "sent 2 letters to retries\n"
     assert contents(broker, "retries") == [(0, None, b"a", ()), (0, None, b"b", ())]
+
+
+def test_keys_whose_topic_has_grown_get_a_warning(broker, run):
+    broker.create_topic("grown", partitions=1)
+    origin = {"dead-letter-topic": "grown", "dead-letter-partition": "0", "dead-letter-offset": "0"}
+    with Producer(broker.bootstrap_servers) as producer:
+        for number in range(10):
+            producer.send("dlq.grown", "value", key=str(number), headers=origin)
+    assert "--repartition" not in run("grown", "--dry-run").err
+
+    assert main(["topics", "alter", "grown", "--partitions", "3", "-b", broker.bootstrap_servers]) == 0
+    assert "--repartition" in run("grown", "--dry-run").err

@@ -101,6 +101,7 @@ async def redrive(
             start = done.get(where, 0)
             await run.send_partition(where, start if firsts[where] <= start <= lasts[where] else firsts[where], end)
 
+    origins.warn_of_moved_keys()
     BAR.hide()
     result = {
         "topic": topic,

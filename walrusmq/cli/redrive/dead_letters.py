@@ -8,9 +8,11 @@ is read again from the topic.
 from __future__ import annotations
 
 import contextlib
+from collections import defaultdict
 from typing import NamedTuple
 
 from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.records.key_places import KeyPlaces
 from walrusmq.cli.redrive.latest_values import LatestValues
 from walrusmq.cli.redrive.original_records import HiddenRecord, OriginalRecords
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
@@ -73,6 +75,7 @@ class Origins:
         self._latest = LatestValues(admin, consumer)
         self._compacted: dict[str, bool] = {}
         self._partition_counts: dict[str, int] = {}
+        self._kept_places: defaultdict[str, KeyPlaces] = defaultdict(KeyPlaces)
         self._originals = OriginalRecords(admin, consumer)
 
     def expect(self, dead_letters: list[Record]) -> None:
@@ -99,7 +102,20 @@ class Origins:
 
         if not self._may_overwrite and record.key is not None and await self._is_compacted(record.topic):
             await self._check_is_latest(record)
+
+        if record.key is not None and record.partition != ANY_PARTITION:
+            self._kept_places[record.topic].add(record.key, record.partition)
         return record
+
+    def warn_of_moved_keys(self) -> None:
+        """A topic may have gained partitions since its records failed."""
+        for topic, places in self._kept_places.items():
+            if not places.fit(self._partition_counts[topic]):
+                tell(
+                    f"Warning: records return to their old partitions of {topic}, but producers put some of their keys "
+                    "elsewhere. To place dead letters by key, send them with produce --json --repartition instead.",
+                    err=True,
+                )
 
     async def _find_original(self, dead_letter: Record) -> Record:
         kind = _find_format(dead_letter)

@@ -8,7 +8,6 @@ import inspect
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import wait
-from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.client.consumer.consumer import Consumer
@@ -61,7 +60,7 @@ def process_in_threads(
 
     async def in_thread(record: Any) -> None:
         context = contextvars.copy_context()
-        future = threads.submit(partial(context.run, call_in_thread, handle, record))
+        future = threads.submit(lambda: context.run(call_in_thread, handle, record))
         await shielded(asyncio.wrap_future(future))
 
     async def work() -> None:
