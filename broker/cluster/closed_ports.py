@@ -9,7 +9,7 @@ from walrusmq.broker.cluster.registration import listener_keys, network_key
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import SettingError, Settings
-from walrusmq.runtime.network.address import HostPort
+from walrusmq.runtime.network.address import HostPort, is_loopback
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -37,7 +37,8 @@ async def check_before_registering(parts: NodeParts, bound: Mapping[str, HostPor
 def check_advertised(settings: Settings, former: NodeImage | None, bound: Mapping[str, HostPort]) -> None:
     """Warn of such an address, since the user may have mapped it to the new port.
 
-    Raises SettingError if `SHORTHAND` has passed on to a listener whose clients know another address.
+    Raises SettingError if `SHORTHAND` has passed on to a listener whose clients know another address, and the
+    address is the closed port itself. A container's port mapping can't lead to a listener on loopback.
     """
     if former is None:
         return
@@ -56,6 +57,9 @@ def check_advertised(settings: Settings, former: NodeImage | None, bound: Mappin
             f"{name} ({settings.origin(name)}) sends the clients of {listener.name} to {address}, which was the "
             f"address of port {closed[address]}. That port is closed now"
         )
-        if name == SHORTHAND and former.listeners.get(listener.key, address) != address:
+
+        is_local = is_loopback(address.host) and is_loopback(listener.address.host)
+        is_unmapped = is_local and address.port == closed[address]
+        if is_unmapped and name == SHORTHAND and former.listeners.get(listener.key, address) != address:
             raise SettingError(f"{problem}: remove it, and give this listener's address in advertised.listeners")
         logger.warning("%s: change it, unless it leads to port %d", problem, listener.address.port)

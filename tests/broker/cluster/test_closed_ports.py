@@ -15,14 +15,26 @@ BOTH = MAPPED | {"SSL:SSL": ("10.0.0.1", 9096)}
 OLD = {"advertised.listener": "localhost:19092"}
 
 
-def check(former, port, given):
-    settings = Settings.load({"listeners": f"SSL://:{port}"} | given)
-    check_advertised(settings, NodeImage(1, 1, None, former, "", 10), {"SSL:SSL": ("0.0.0.0", port)})
+def check(former, port, given, host="0.0.0.0"):
+    settings = Settings.load({"listeners": f"SSL://{host}:{port}"} | given)
+    check_advertised(settings, NodeImage(1, 1, None, former, "", 10), {"SSL:SSL": (host, port)})
 
 
-def test_an_address_that_passes_on_to_another_listener_is_refused():
-    with pytest.raises(SettingError, match=r"advertised\.listener \(flag .* SSL to localhost:19092, .* port 9092"):
-        check(BOTH, 9096, OLD)
+def pass_on(host, port, listening_host):
+    check(BOTH | {"CLIENT": (host, port)}, 9096, {"advertised.listener": f"{host}:{port}"}, listening_host)
+
+
+def test_the_closed_port_itself_is_refused_for_another_listener_on_loopback():
+    with pytest.raises(SettingError, match=r"advertised\.listener \(flag .* SSL to localhost:9092, .* port 9092"):
+        pass_on("localhost", 9092, "127.0.0.1")
+
+
+@pytest.mark.parametrize(
+    "case", [("localhost", 9092, "0.0.0.0"), ("localhost", 19092, "127.0.0.1"), ("kafka.test", 9092, "127.0.0.1")]
+)
+def test_a_mapping_or_a_proxy_may_keep_its_address_for_another_listener(case, caplog):
+    pass_on(*case)
+    assert "unless it leads to port 9096" in caplog.text
 
 
 @pytest.mark.parametrize(
