@@ -147,16 +147,19 @@ async def test_without_client_certificates_a_truststore_is_used_if_it_opens(more
 
 @pytest.mark.slow
 @pytest.mark.skipif(not all(map(shutil.which, ("keytool", "openssl"))), reason="needs keytool and openssl")
-def test_as_in_java_a_named_ca_beside_a_key_is_trusted_only_once_keytool_has_imported_it(made):
+def test_a_named_ca_beside_a_key_is_trusted_with_a_warning_until_keytool_has_imported_it(made, caplog):
     export = "openssl pkcs12 -export -in tls/node.pem -inkey tls/node.key -certfile tls/ca.pem -name node -caname root"
     subprocess.run([*export.split(), "-out", "both.p12", "-passout", "pass:barley"], check=True)
     options = TlsOptions("keys.jks", None, "sesame", "both.p12", "required", ca_password="barley")
     alice = trusting(made, made.clients["alice"])
-    assert not admits(load(options), alice)
+    assert admits(load(options), alice)
+    assert "Java would trust only" in caplog.text
 
+    caplog.clear()
     trust = "keytool -importcert -noprompt -alias ca -file tls/ca.pem -keystore both.p12 -storepass barley"
     subprocess.run(trust.split(), check=True)
     assert admits(load(options), alice)
+    assert not caplog.text
 
 
 @pytest.mark.slow

@@ -279,7 +279,7 @@ def _trusted(path: str, content: bytes, password: str | None) -> dict[bytes, Cer
         with _opening_store(CA, path):
             from walrusmq.runtime.tls.keystores import trusted_certificates
 
-            content = trusted_certificates(content, password)
+            content = trusted_certificates(path, content, password)
     return _certificates(CA, path, content)
 
 

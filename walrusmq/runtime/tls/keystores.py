@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import warnings
 
 from cryptography import x509
@@ -14,6 +15,8 @@ _KEY_BAG = bytes.fromhex("2a864886f70d010c0a0102")
 _ENCRYPTED_DATA = bytes.fromhex("2a864886f70d010706")
 #: That of a DSA key (RFC 3279). Whether ``cryptography`` can read its certificate depends on the version of Java.
 _DSA = bytes.fromhex("06072a8648ce380401")
+
+logger = logging.getLogger("walrusmq.tls")
 
 
 class BadStore(ValueError):
@@ -39,7 +42,7 @@ def key_and_chain(content: bytes, password: str | None, new_password: str) -> by
     return key + _as_pem(chain)
 
 
-def trusted_certificates(content: bytes, password: str | None) -> bytes:
+def trusted_certificates(path: str, content: bytes, password: str | None) -> bytes:
     """The certificates that a truststore trusts. Raises BadStore."""
     store = _open(content, password, "ssl.ca.password (Kafka's ssl.truststore.password)")
     entries = store.additional_certs
@@ -47,7 +50,14 @@ def trusted_certificates(content: bytes, password: str | None) -> bytes:
     # Java trusts a key's own certificate, but not the rest of its chain. Those have no alias, or their subject as one.
     if store.cert is not None:
         named = [entry for entry in entries if entry.friendly_name and b"=" not in entry.friendly_name]
-        entries = [store.cert] if _is_from_openssl(content) else [store.cert, *named]
+        entries = [store.cert, *named]
+        if named and _is_from_openssl(content):
+            logger.warning(
+                "the named CAs in %s are trusted, although Java would trust only its key's own certificate: "
+                "use a truststore without a key, with just the certificates to trust",
+                path,
+            )
+
     return _as_pem([entry.certificate for entry in entries])
 
 
