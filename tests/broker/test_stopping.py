@@ -15,7 +15,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker import node as node_module
 from walrusmq.broker.assembly import stopping
 from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
-from walrusmq.broker.metadata.commands import RolloverSegment
+from walrusmq.broker.metadata.commands import NamedValue, ResourceType, RolloverSegment, SetConfigs
 from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -134,3 +134,21 @@ def test_a_single_replica_is_under_replicated_while_some_records_are_out_of_reac
     image = image_with(members=(1,), copies=1, sealed=[(1,), (holder,)], dead=[3])
     placement = Placements(image).of(image.topics_by_name["t"].partitions[0])
     assert (placement.leader_id, placement.replica_nodes, placement.isr_nodes) == (1, [1], in_sync)
+
+
+async def test_a_node_waits_for_other_marks_only_while_all_drain_and_a_majority_stays(tmp_path, monkeypatch):
+    monkeypatch.setattr(stopping, "OTHER_MARKS_S", 2 * PATIENCE_S)
+    async with replicated_topic(tmp_path) as nodes, asyncio.timeout(PATIENCE_S):
+        first = nodes[1]._stopping()
+        await first.mark()
+        await first.wait_for_other_marks()
+
+        draining = [NamedValue(name="node.draining", value="true")]
+        await nodes[1].proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=draining))
+        await until(lambda: nodes[1]._majority.stays)
+        waiting = asyncio.create_task(first.wait_for_other_marks())
+        await asyncio.sleep(0)
+        assert not waiting.done()
+
+        await nodes[2]._stopping().mark()
+        await waiting
