@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from confluent_kafka import Consumer
-from support.waiting import PATIENCE_S
+from support.nodes.moving_groups import move, moving_groups
+from support.waiting import PATIENCE_S, until
 
-from walrusmq import Admin
+from walrusmq import Admin, Producer
+from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.client import BrokerError
+from walrusmq.client.admin import listings
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker
 from walrusmq.testing.existing import ExistingBroker
@@ -44,3 +49,34 @@ def test_what_cannot_be_deleted_is_reported_and_tried_again(walrus: Broker, monk
     with ExistingBroker(walrus.bootstrap_servers) as existing:
         assert existing.summary() == "topics and records: first (0); groups: none"
     assert walrus.summary() == "topics and records: none; groups: none"
+
+
+@pytest.mark.slow
+async def test_a_missing_coordinator_fails_no_test_and_costs_no_earlier_group(tmp_path, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(listings, "PATIENCE_S", 0)
+    single = {"offsets_topic_replication_factor": 1, "transaction_state_log_replication_factor": 1}
+    async with moving_groups(tmp_path, **single) as (nodes, admin):
+        async with Producer(nodes[1].bootstrap_servers, transactional_id="x") as producer, producer.transaction():
+            await producer.send("t", b"record", partition=0)
+
+        existing = await asyncio.to_thread(ExistingBroker(nodes[1].bootstrap_servers).__enter__)
+        await asyncio.to_thread(existing.wait_for_records, "t", 1, timeout=PATIENCE_S)
+        await move(nodes, 3)
+        await move(nodes, 3, TRANSACTIONS_TOPIC)
+        await nodes.kill(3)
+        await until(lambda: not any(node.image.is_live(3) for node in nodes.values()))
+
+        assert len(await asyncio.to_thread(existing.records, "t")) == 1
+        assert await asyncio.to_thread(existing.lag, "a") == 0
+        await asyncio.to_thread(existing.wait_until_caught_up, "a", timeout=PATIENCE_S)
+
+        await admin.create_topic("new", replication_factor=1)
+        await asyncio.to_thread(existing.__exit__)
+        assert "new" not in await admin.list_topics()
+        assert "groups may stay" in caplog.text
+
+        await asyncio.to_thread(existing.__enter__)
+        await nodes.start(3)
+        assert "b" in await admin.list_groups()
+        await asyncio.to_thread(existing.__exit__)
+        assert "b" in await admin.list_groups()

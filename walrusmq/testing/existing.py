@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.client import Admin, BrokerError
+from walrusmq.client.admin import listings
 from walrusmq.client.network.addresses import plain_addresses
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
@@ -33,12 +34,14 @@ class ExistingBroker(OverTheWire):
         super().__init__(plain_addresses(bootstrap_servers))
         self._topics: set[str] = set()
         self._groups: set[str] = set()
+        self._gap = ""
+        """What the listing of those earlier groups has lacked."""
 
     def __enter__(self) -> ExistingBroker:
         self._thread = BrokerThread("walrusmq-client")
         self._thread.start()
         try:
-            self._topics, self._groups = self._ask(_names)
+            self._topics, self._groups, self._gap = self._ask(_names)
         except BaseException:
             self._thread.stop()
             raise
@@ -66,13 +69,17 @@ class ExistingBroker(OverTheWire):
 
     async def _clean_up(self, admin: Admin) -> None:
         """Delete the test's topics and groups. A failure is logged, and retried after the next test."""
-        topics, groups = await _names(admin)
+        topics, groups, gap = await _names(admin)
+        if gap := self._gap or gap:
+            logger.warning("the test's groups may stay on %s: %s", self._bootstrap_servers, gap)
+
+        earlier_groups = groups if self._gap else self._groups  # any group may have been there, but unlisted
         left = _leftovers.setdefault(self._bootstrap_servers, set())
 
         # Delete topics first. That also deletes their offsets, even if an open consumer keeps its group alive.
         for kind, names, earlier, delete in (
             ("topic", topics, self._topics, admin.delete_topic),
-            ("group", groups, self._groups, partial(_delete_group, admin)),
+            ("group", groups, earlier_groups, partial(_delete_group, admin)),
         ):
             for name in sorted(name for name in names if name not in earlier or (kind, name) in left):
                 left.discard((kind, name))
@@ -116,5 +123,8 @@ class SharedBroker(ExistingBroker):
         """Delete nothing, because the other workers may still be using their topics."""
 
 
-async def _names(admin: Admin) -> tuple[set[str], set[str]]:
-    return set(await admin.list_topics()), set(await admin.list_groups())
+async def _names(admin: Admin) -> tuple[set[str], set[str], str]:
+    """The topics, the groups, and what the listing of the groups lacks."""
+    topics = await admin.list_topics()
+    groups = await listings.list_available(admin, listings.GROUPS)
+    return set(topics), set(groups.entries), groups.gap

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from walrusmq.client import Admin, ConnectError, Consumer
+from walrusmq.client.admin import listings
 from walrusmq.client.admin.offset_queries import find_gaps
 from walrusmq.client.consumer.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
@@ -95,6 +97,13 @@ class OverTheWire(Contents):
 
         return self._ask(describe)
 
+    def _groups_with(self, name: str) -> dict[str, Group]:
+        async def describe(admin: Admin) -> dict[str, Group]:
+            listing = await listings.list_available(admin, listings.GROUPS, is_patient=False)
+            return {name: await _described(admin, name)} if name in listing.entries else {}
+
+        return self._ask(describe) or self.groups
+
     def _spans(self) -> dict[TopicPartition, Span]:
         async def find(admin: Admin) -> dict[TopicPartition, Span]:
             spans: dict[TopicPartition, Span] = {}
@@ -138,21 +147,36 @@ class OverTheWire(Contents):
         return self._thread.run(work())
 
 
-async def _transactions(admin: Admin) -> dict[str, str]:
+@contextmanager
+def _if_offered() -> Iterator[None]:
+    """An older node has no transactions."""
     try:
-        return await admin.list_transactions()
+        yield
     except ConnectError as error:
         if error.reason != ConnectError.VERSION:
             raise
-        return {}  # an older node has no transactions
+
+
+async def _transactions(admin: Admin) -> dict[str, str]:
+    with _if_offered():
+        return await admin.list_transactions()
+    return {}
 
 
 async def _wait_for_markers(admin: Admin) -> None:
-    """Wait until no transaction is still ending. Kafka confirms a commit before its records can be read."""
-    for _ in range(MARKER_CHECKS):
-        if not any(state.startswith("Prepare") for state in (await _transactions(admin)).values()):
-            return
-        await asyncio.sleep(POLL_S)
+    """Wait until no transaction is still ending. Kafka confirms a commit before its records can be read.
+
+    A transaction without a coordinator can't end, so it is waited for only as long as a move takes.
+    """
+    is_patient = True
+    with _if_offered():
+        for _ in range(MARKER_CHECKS):
+            listing = await listings.list_available(admin, listings.TRANSACTIONS, is_patient=is_patient)
+            if not any(state.startswith("Prepare") for state in listings.transaction_states(listing.entries).values()):
+                return
+
+            is_patient = not listing.gap
+            await asyncio.sleep(POLL_S)
 
 
 async def _described(admin: Admin, name: str) -> Group:

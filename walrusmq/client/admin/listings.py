@@ -121,10 +121,10 @@ async def list_whole(admin: Any, kind: Kind) -> dict[str, Any]:
 
 
 @bounded
-async def list_available(admin: Any, kind: Kind) -> Listing:
+async def list_available(admin: Any, kind: Kind, *, is_patient: bool = True) -> Listing:
     """List what can be listed even during an outage. The caller must report its `Listing.gap`."""
     listing = Listing(admin._cluster, kind)
-    await listing.collect(min(PATIENCE_S, admin._cluster.request_timeout_s / 4))
+    await listing.collect(min(PATIENCE_S, admin._cluster.request_timeout_s / 4) if is_patient else 0)
     return listing
 
 

@@ -148,6 +148,9 @@ class LocalCluster(LocalControls):
     def groups(self) -> dict[str, Group]:
         return wire.groups if (wire := self._wire()) else super().groups
 
+    def _groups_with(self, name: str) -> dict[str, Group]:
+        return wire._groups_with(name) if (wire := self._wire()) else super()._groups_with(name)
+
     def _spans(self) -> dict[TopicPartition, Span]:
         return wire._spans() if (wire := self._wire()) else super()._spans()
 

@@ -122,8 +122,12 @@ class Contents(Waits):
 
         return self._run(send)
 
+    def _groups_with(self, name: str) -> dict[str, Group]:
+        """Like `groups`, but if this group exists, the others may be left out. Their coordinators may be down."""
+        return self.groups
+
     def lag(self, group: str) -> int:
-        groups = self.groups
+        groups = self._groups_with(group)
         found = groups.get(group)
         if found is None:
             raise no_group(group, groups)
@@ -133,7 +137,7 @@ class Contents(Waits):
 
     def _why_behind(self, group: str | None) -> str:
         before = self._spans()
-        groups = self.groups
+        groups = self.groups if group is None else self._groups_with(group)
         if group is None:
             chosen = [found for found in groups.values() if found.members or found.topics]
         elif group in groups:
