@@ -10,7 +10,9 @@ import pytest
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
 from walrusmq.cli.topics import command
+from walrusmq.client import BrokerError
 from walrusmq.client.network.connection import Connection
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker, Cluster
 
 
@@ -100,6 +102,15 @@ def test_a_purge_by_age_says_if_it_may_not_read_the_timestamps(run, walrus):
     asked = run("topics purge t --older-than 1h", code=1)
     assert "without a timestamp go too" in asked
     assert "would lose 1 record" in asked
+
+
+def test_a_purge_that_meets_a_storage_error_names_its_causes(run, walrus, monkeypatch):
+    async def fail(*arguments, **options):
+        raise BrokerError(ErrorCode.KAFKA_STORAGE_ERROR, "finding offsets")
+
+    run("produce t tea")
+    monkeypatch.setattr("walrusmq.client.admin.admin.find_offsets", fail)  # a real one is retried for 15 s
+    assert "only node with some records is down" in run("topics purge t -y --older-than 1h", code=1)
 
 
 def test_a_purge_passes_markers_and_names_an_open_transaction_that_it_would_cut(run, walrus):

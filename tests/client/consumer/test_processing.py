@@ -296,17 +296,25 @@ async def test_each_worker_keeps_a_context_of_its_own(bootstrap, topic):
     assert len(opened) == 4
 
 
-async def test_a_dead_letter_gets_its_topics_whole_retention(bootstrap, topic):
+@pytest.mark.parametrize(("retention_ms", "renewed"), [(36_000_000, 2), (-1, 0), (None, 1)])
+async def test_a_dead_letter_keeps_its_timestamp_unless_that_shortens_its_life(
+    walrus, monkeypatch, retention_ms, renewed
+):
+    address = walrus.bootstrap_servers
     now_ms = int(time.time() * 1000)
-    timestamps = [now_ms - 3_600_000, now_ms + 600_000]
-    await fill(bootstrap, topic, 2, 1, lambda number: {"timestamp_ms": timestamps[number]})
+    timestamps = [now_ms - minutes * 60_000 for minutes in (150, 65, 55)]
+    await fill(address, "t", 3, 1, lambda number: {"timestamp_ms": timestamps[number]})
+    if retention_ms is None:
+        monkeypatch.setattr("walrusmq.client.configs.TOPIC", 99)  # which the broker refuses
+    else:
+        walrus.create_topic("dead", retention_ms=retention_ms)
 
-    async with Consumer(bootstrap, topic) as consumer:
-        await consumer.process(lambda record: 1 / 0, dead_letter=f"{topic}-dead", until="end")
+    async with Consumer(address, "t") as consumer:
+        await consumer.process(lambda record: 1 / 0, dead_letter="dead", until="end")
 
-    old, early = await read_records(bootstrap, f"{topic}-dead")
-    assert now_ms <= old.timestamp < early.timestamp == timestamps[1]
-    assert old.header("dead-letter-timestamp") == b"%d" % timestamps[0]
+    letters = await read_records(address, "dead")
+    assert [min(letter.timestamp, now_ms) for letter in letters] == [now_ms] * renewed + timestamps[renewed:]
+    assert [int(letter.header("dead-letter-timestamp") or letter.timestamp) for letter in letters] == timestamps
 
 
 async def test_a_partition_reads_no_further_while_as_many_records_fail_as_it_has_workers(bootstrap, topic):

@@ -20,7 +20,7 @@ class Bench:
         self.now_s = 0
         self.timers, self.ready, self.numbers = [], [], count()
         self.positions = [Position(TopicPartition("t", number), b"", 0, 0) for number in range(2)]
-        self.attempts = Attempts(None, None, None, None, retries=2, outage_errors=(), dead_letters=(None, "dead"))
+        self.attempts = Attempts(None, None, None, None, retries=2, outage_errors=(), dead_letters=object())
 
     def call_later(self, delay_s, *call):
         heapq.heappush(self.timers, (self.now_s + delay_s, next(self.numbers), call))

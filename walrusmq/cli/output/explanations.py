@@ -27,6 +27,7 @@ WITHOUT_MESSAGE = {
     ErrorCode.TRANSACTIONAL_ID_NOT_FOUND: "there is no such id: `walrusmq transactions list --all` shows them",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such topic or partition: `walrusmq topics list` shows them",
 }
+STORAGE_ADVICE = "A disk is full or failing, or the only node with some records is down: run `walrusmq doctor`"
 _ARGUMENT_ADVICE = re.compile(r",? or raise \w{1,40}_ms\b")
 WITH_FLAGS = {
     "pass sasl_plain_username and sasl_plain_password": "add --user or --command-config",
@@ -51,6 +52,9 @@ def explained(error: ClientError) -> str:
     message = _ARGUMENT_ADVICE.sub("", str(error))
     for advice, with_flags in WITH_FLAGS.items():
         message = message.replace(advice, with_flags)
+
+    if isinstance(error, BrokerError) and error.code is ErrorCode.KAFKA_STORAGE_ERROR and not error.message:
+        message += f". {STORAGE_ADVICE}"
     return message
 
 

@@ -20,7 +20,6 @@ from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, De
 
 #: On a full disk, each partition may have to wait until those before it have freed some room.
 DELETE_TIMEOUT_S = 60
-NO_REPLICA = "a disk has failed, or the only node with some of its records is down. `walrusmq doctor` says which"
 
 
 class Purge(NamedTuple):
@@ -90,8 +89,7 @@ async def delete_records(admin: Admin, purge: Purge) -> None:
         codes = {result.partition_index: result.error_code for topic in response.topics for result in topic.partitions}
         for index in (partition.partition_index for partition in partitions):
             if code := codes.get(index, ErrorCode.UNKNOWN_SERVER_ERROR):
-                hint = NO_REPLICA if code == ErrorCode.KAFKA_STORAGE_ERROR else None
-                raise BrokerError(code, f"purging {TopicPartition(purge.topic, index)}", hint)
+                raise BrokerError(code, f"purging {TopicPartition(purge.topic, index)}")
             del pending[index]
 
     async def attempt() -> None:

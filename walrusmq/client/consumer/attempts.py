@@ -8,15 +8,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import Enum, auto
-from time import time
 from typing import Any
 
+from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Job
 from walrusmq.client.errors import Unreadable
 from walrusmq.client.handlers import described, is_own_cancellation, is_records_fault, require_awaitable
 from walrusmq.client.process_calls import ProcessCall
-from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
 
@@ -59,7 +58,7 @@ class Attempts:
     group: str | None
     retries: int
     outage_errors: tuple[type[Exception], ...]
-    dead_letters: tuple[Producer, str] | None = None
+    dead_letters: DeadLetters | None = None
     is_cancelled: bool = False
     """Whether the handlers have been cancelled. Whatever they return or raise then, their records aren't handled."""
     outage: str = ""
@@ -128,23 +127,8 @@ class Attempts:
             log.warning("handling %s failed, retrying: %r", job, described(error))
             return Outcome.FAILED
 
-        await self._send_dead_letter(job, error)
-        return Outcome.GIVEN_UP
-
-    async def _send_dead_letter(self, job: Job, error: BaseException) -> None:
         assert self.dead_letters is not None
-        producer, topic = self.dead_letters
-        record = job.record
-        origin = {
-            "dead-letter-topic": record.topic,
-            "dead-letter-partition": str(record.partition),
-            "dead-letter-offset": str(record.offset),
-            "dead-letter-timestamp": str(int(record.timestamp)),
-            "dead-letter-error": described(error),
-        }
-
-        # With an old record's timestamp, retention could delete the dead letter at once.
-        timestamp_ms = max(int(time() * 1000), record.timestamp)
-        headers = [*record.headers, *origin.items()]
-        await producer.send(topic, record.value, key=record.key, headers=headers, timestamp_ms=timestamp_ms)
-        log.error("handling %s failed, and the record was sent to %s: %r", job, topic, described(error))
+        text = described(error)
+        await self.dead_letters.send(job.record, text)
+        log.error("handling %s failed, and the record was sent to %s: %r", job, self.dead_letters.topic, text)
+        return Outcome.GIVEN_UP

@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
 
 from walrusmq.client.consumer.attempts import CURRENT_JOB, Attempts, ErrorTypes, check_error_types
+from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
@@ -494,7 +495,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         async with contextlib.AsyncExitStack() as stack:
             stack.enter_context(self._calls.track(dispatcher))
             if dead_letter is not None:
-                attempts.dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
+                producer = await stack.enter_async_context(Producer(**self._connecting))
+                attempts.dead_letters = DeadLetters(producer, dead_letter)
 
             try:
                 await dispatcher.run(self._closing)

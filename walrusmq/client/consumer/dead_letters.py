@@ -1,0 +1,73 @@
+"""Sends the records that `Consumer.process` gives up, so that they last long enough to be sent back."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from time import time
+
+from walrusmq.client.errors import ClientError
+from walrusmq.client.producer.producer import Producer
+from walrusmq.client.records import Record
+from walrusmq.runtime.timing.clock import perf_counter
+
+RETENTION = "retention.ms"
+MAX_USED_SHARE = 0.1
+"""A dead letter keeps its record's timestamp only while that costs at most this part of the retention."""
+ASSUMED_RETENTION_MS = 86_400_000
+"""This applies if the topic's settings can't be read."""
+LOOKUP_S = 300.0
+
+log = logging.getLogger("walrusmq.client")
+
+
+class DeadLetters:
+    """A dead-letter topic."""
+
+    def __init__(self, producer: Producer, topic: str) -> None:
+        self.topic = topic
+        self._producer = producer
+        self._retention_ms: float = ASSUMED_RETENTION_MS
+        self._looked_up_at = -math.inf
+        self._looking_up = asyncio.Lock()
+
+    async def send(self, record: Record, error: str) -> None:
+        """Raises a ClientError."""
+        origin = {
+            "dead-letter-topic": record.topic,
+            "dead-letter-partition": str(record.partition),
+            "dead-letter-offset": str(record.offset),
+            "dead-letter-error": error,
+        }
+
+        timestamp_ms = record.timestamp if record.timestamp >= 0 else None
+        if timestamp_ms is not None and await self._is_too_old(timestamp_ms):
+            origin["dead-letter-timestamp"] = str(int(timestamp_ms))
+            timestamp_ms = None
+
+        headers = [*record.headers, *origin.items()]
+        await self._producer.send(self.topic, record.value, key=record.key, headers=headers, timestamp_ms=timestamp_ms)
+
+    async def _is_too_old(self, timestamp_ms: int) -> bool:
+        async with self._looking_up:
+            if perf_counter() - self._looked_up_at >= LOOKUP_S:
+                await self._look_up_retention()
+                self._looked_up_at = perf_counter()
+
+        return time() * 1000 - timestamp_ms > MAX_USED_SHARE * self._retention_ms
+
+    async def _look_up_retention(self) -> None:
+        from walrusmq.client.configs import TOPIC, configs_in, describe_request
+
+        cluster = self._producer._cluster
+        try:
+            await cluster.topic(self.topic, create=True)
+            response = await cluster.ask(describe_request(TOPIC, self.topic, [RETENTION]))
+            config = configs_in(response, f"the settings of {self.topic}").get(RETENTION)
+        except ClientError as error:
+            log.info("the retention of %s is unknown: %s", self.topic, error)
+            return
+
+        if config is not None and config.value is not None:
+            self._retention_ms = int(config.value) if int(config.value) >= 0 else math.inf
