@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from codecs import getincrementaldecoder
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from walrusmq.client.record_search import decode_text, is_binary
 from walrusmq.client.records import Record
 
 if TYPE_CHECKING:
@@ -12,11 +12,6 @@ if TYPE_CHECKING:
 
 MAX_CHARACTERS = 1_000
 """``/records`` truncates each key and value to this length."""
-CONTROLS = bytes(set(range(32)) - set(b"\t\n\r\x1b"))
-"""Data with any of these control characters is shown as binary, even if it is valid UTF-8.
-
-For example, a small integer in binary form is valid UTF-8.
-"""
 
 Json = dict[str, Any]
 
@@ -43,7 +38,7 @@ def format_record(record: Record, room: DisplayLimits, decoder: Decoder | None =
     contents = {"key": _data(record.key, room.key_bytes), "value": _data(record.value, room.value_bytes)}
     for part, max_bytes in (("key", room.key_bytes), ("value", room.value_bytes)):
         if decoder and (data := contents[part]) and (decoded := decoder.decode(record, is_key=part == "key")):
-            text = {"text": _decode_text(decoded.text, max_bytes), "isCut": len(decoded.text) > max_bytes}
+            text = {"text": decode_text(decoded.text, max_bytes), "isCut": len(decoded.text) > max_bytes}
             data["decoded"] = {"schema": decoded.schema, "type": decoded.schema_type} | text
     return _place(record) | contents | {"headers": headers, "headerCount": len(record.headers)}
 
@@ -62,22 +57,8 @@ def _data(data: bytes | None, max_bytes: int) -> Json | None:
     if data is None:
         return None
 
-    content = {"hex": data[:max_bytes].hex()} if is_binary(data, max_bytes) else {"text": _decode_text(data, max_bytes)}
+    content = {"hex": data[:max_bytes].hex()} if is_binary(data, max_bytes) else {"text": decode_text(data, max_bytes)}
     return {"size": len(data), "isCut": len(data) > max_bytes, **content}
-
-
-def is_binary(data: bytes, max_bytes: int) -> bool:
-    """Whether the page shows the first bytes in hex."""
-    start = data[:max_bytes]
-    return _decode_text(data, max_bytes) is None or len(start.translate(None, CONTROLS)) < len(start)
-
-
-def _decode_text(data: bytes, max_bytes: int) -> str | None:
-    """Decode the first bytes, or return None if they aren't UTF-8. A truncated last character is left out."""
-    try:
-        return getincrementaldecoder("utf-8")().decode(data[:max_bytes], final=len(data) <= max_bytes)
-    except UnicodeDecodeError:
-        return None
 
 
 def as_text(data: bytes | None) -> str | None:
@@ -85,6 +66,6 @@ def as_text(data: bytes | None) -> str | None:
     if data is None:
         return None
     max_bytes = MAX_CHARACTERS * 4
-    if (text := _decode_text(data, max_bytes)) is None:
+    if (text := decode_text(data, max_bytes)) is None:
         text = "0x" + data[:max_bytes].hex()
     return text if len(text) <= MAX_CHARACTERS and len(data) <= max_bytes else text[:MAX_CHARACTERS] + "…"

@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import parse_qsl
 
-from walrusmq.broker.record_browser.record_search import PLACES, Search
 from walrusmq.broker.server.http import HttpRequest
+from walrusmq.client.record_search import PLACES, Search
 from walrusmq.runtime.network.address import is_loopback
+from walrusmq.runtime.work.background import Pace
 
 PAGE_RECORDS = 50
 MAX_RECORDS = 200
@@ -123,4 +124,4 @@ def _search(given: Mapping[str, str]) -> Search | None:
     place = _choice(given, "in", PLACES)
     if len(given.get("find", "")) > MAX_SEARCH_CHARACTERS:
         raise BadQuery(f"A search is limited to {MAX_SEARCH_CHARACTERS} characters")
-    return Search(given["find"], place) if "find" in given else None
+    return Search(given["find"], place, Pace().step) if "find" in given else None

@@ -161,6 +161,11 @@ class Decoder:
 
         return Decoded(framed.schema if isinstance(framed.schema, int) else str(framed.schema), schema_type, text)
 
+    def text_of(self, record: Record, part: str) -> bytes | None:
+        """The JSON of the ``"key"`` or the ``"value"``, for a search."""
+        decoded = self.decode(record, is_key=part == "key")
+        return None if decoded is None else decoded.text
+
     def _as_json(self, value: object) -> bytes:
         """Encode a value as JSON, and stop soon after ``MAX_DECODED_BYTES``."""
         text = bytearray()

@@ -16,7 +16,6 @@ from walrusmq.broker.metadata.holders import is_lost
 from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.record_browser.record_forms import Json
-from walrusmq.broker.record_browser.record_search import Search
 from walrusmq.client.consumer.isolation import READ_COMMITTED
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.errors import BrokerError, ClientError
@@ -26,8 +25,10 @@ from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.offsets.counting import fetch_once
 from walrusmq.client.offsets.gaps import count_between, joined, start_of_last
 from walrusmq.client.offsets.lookups import EARLIEST, find_offsets
+from walrusmq.client.record_search import Search, may_name_schema
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.runtime.work.background import Pace
 
 if TYPE_CHECKING:
@@ -42,6 +43,8 @@ UNPACKED_BYTES = 4 << 20
 """The rest of a fetch is dropped once this much is decompressed. Otherwise it could expand to gigabytes."""
 MAX_STRETCH_OFFSETS = 8_192
 """The longest stretch. With small records, a longer one would take too much of a request's time."""
+MAX_WIDENING_OFFSETS = 10_000
+"""How far a search extends a stretch to take in its first batch whole. librdkafka's batches have no more records."""
 
 
 class Step(NamedTuple):
@@ -69,7 +72,14 @@ class PageState:
 
     def finds(self, record: Record) -> bool:
         """Whether the record belongs on the page."""
-        return self.search is None or self.search.matches(record, self.decoder)
+        decode = None if self.decoder is None else self.decoder.text_of
+        return self.search is None or self.search.matches(record, decode)
+
+    def may_find(self, _: BatchHeader, body: bytes) -> bool:
+        """Whether a record of an unpacked batch may belong on the page."""
+        if self.search is None or self.search.may_be_in(body):
+            return True
+        return self.decoder is not None and may_name_schema(body, pause=self.pace.step)
 
 
 class Walk:
@@ -155,19 +165,17 @@ class Walk:
             if (position := await self._fetch(at)) is None:
                 return
 
-            fetched = position.fetched
+            if at == start and self._reading.search is not None:  # or the next stretch would search this batch again
+                start = position.widen(max(self.start, start - MAX_WIDENING_OFFSETS))
+
             fetched_bytes = position.buffered_bytes
-            unpacked_bytes = 0
             async for record in self._records(position, end):
                 oldest = oldest or record
-                unpacked_bytes += len(record.value or b"")
                 if self._reading.finds(record):
                     found.append(record)
 
-            if position.fetched != fetched:  # the fetch hit UNPACKED_BYTES, perhaps with large keys or headers
-                unpacked_bytes = max(unpacked_bytes, UNPACKED_BYTES)
             at = position.fetched or end
-            size_bytes = size_bytes + max(fetched_bytes, unpacked_bytes)
+            size_bytes = size_bytes + max(fetched_bytes, position.unpacked_bytes)
 
         for record in reversed(found):
             self._add(record, record.offset)
@@ -195,6 +203,7 @@ class Walk:
 
     async def _records(self, position: Position, end: int) -> AsyncIterator[Record]:
         """The fetched records before ``end``. Raises Unreadable."""
+        position.sieve = self._reading.may_find
         while (position.next_offset or 0) < end:
             self._reading.pace.step()
             position.unpack()

@@ -84,6 +84,11 @@ def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes)
         raise InvalidRecord(f"{len(body) - at} bytes after the last record")
 
 
+def decode_first(topic: str, partition: int, header: BatchHeader, body: bytes) -> Iterator[list[Record]]:
+    """Like `decode_records`, for only the first record."""
+    yield next(decode_records(topic, partition, header._replace(record_count=1), body))
+
+
 def _decode_run(
     body: bytes, start: int, left: int, topic: str, partition: int, header: BatchHeader
 ) -> tuple[list[Record], int]:

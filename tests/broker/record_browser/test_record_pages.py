@@ -24,8 +24,8 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.record_browser import record_pages, record_walk
 from walrusmq.broker.record_browser.record_forms import IN_LIST
 from walrusmq.broker.record_browser.record_query import MAX_PARTITIONS
-from walrusmq.broker.record_browser.record_search import OVERLAP_BYTES, PIECE_BYTES, Search
 from walrusmq.client.consumer import positions
+from walrusmq.client.record_search import OVERLAP_BYTES, PIECE_BYTES, Search
 from walrusmq.client.records import Record as ReadRecord
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.record_bytes import unpack

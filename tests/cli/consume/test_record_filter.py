@@ -49,3 +49,46 @@ def test_a_binary_key_matches_with_escapes_in_base64_and_as_javas_number(run, wa
     for form in ("1001", r"\x00\x00\x00\x00\x00\x00\x03\xe9", "AAAAAAAAA+k="):
         assert run("consume", "t", "--key", form).out == "wanted\n"
     assert "only the last 1 record of each" in run("consume", "t", "--key", "1001", "--last", "1").err
+
+
+def test_find_searches_keys_values_headers_and_what_a_schema_encodes(run, walrus):
+    serializer = SchemaSerializer(walrus.schema_registry_url, KEY)
+    walrus.send("t", "other")
+    with Producer(walrus.bootstrap_servers, value_serializer=serializer) as producer:
+        producer.send("t", {"id": 4711})
+    walrus.send("t", "a", key="Tea")
+    walrus.send("t", "b", headers={"drink": "tea"})
+    walrus.send("t", "TEAPOT")
+
+    assert run("consume", "t", "--find", "tea").out == "a\nb\nTEAPOT\n"
+    assert run("consume", "t", "--find", "tea", "--key", "Tea").out == "a\n"
+    assert run("consume", "t", "--find", '"id":4711').out == '{"id": 4711}\n'
+    assert run("consume", "t", "--find", "4711", "--raw").out == ""
+
+
+def test_a_time_window_includes_latecomers_and_says_where_it_gave_up(run, walrus, monkeypatch):
+    with Producer(walrus.bootstrap_servers) as producer:
+        for second in (2, 5, 1, 3, 9, 4, 9, 9, 9):
+            producer.send("t", str(second), timestamp_ms=(1_700_000_000 + second) * 1000)
+
+    words = ("consume", "t", "--since", "1700000002", "--until", "1700000005")
+    assert run(*words) == ("2\n3\n4\n", "")
+
+    monkeypatch.setattr("walrusmq.cli.consume.time_window.LOOK_AHEAD_OFFSETS", 3)
+    monkeypatch.setattr("walrusmq.client.consumer.positions.MAX_RUN", 1)
+    walrus.send("t", "now")
+    said = run(*words)
+    assert said.out == "2\n3\n4\n"
+    assert "out of order in t-0" in said.err
+
+
+def test_an_option_without_effect_is_named(run, walrus):
+    walrus.send("t", "a")
+    walrus.create_topic("wide", partitions=2)
+
+    assert "--json has no effect" in run("consume", "t", "--json", "--format", "{key}").err
+    assert "no partition 1 in t," in run("consume", "t", "wide", "-p", "1").err
+    assert "--wait has no effect" in run("groups", "reset", "g", "-t", "t", "--to", "1", "--wait", "1").err
+    assert "--dead-letter has no effect" in run("groups", "skip", "g", "--dead-letter", "d").err
+    assert "no effect" not in run("groups", "skip", "g").err
+    assert "--from-beginning has no effect" in run("consume", "t", "-g", "g", "--from-beginning").err

@@ -7,20 +7,22 @@ import contextlib
 import os
 import time
 from collections.abc import AsyncIterator, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, needed_registry, registry_options
+from walrusmq.cli.consume.options import ConsumeOptions, Start
 from walrusmq.cli.consume.progress import ConsumeProgress
-from walrusmq.cli.consume.record_filter import RecordFilter
 from walrusmq.cli.consume.record_lines import FIELDS, Line, formatted, json_line, visible
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
 from walrusmq.cli.consume.share_worker import consume_shared
+from walrusmq.cli.consume.time_window import LOOK_AHEAD_OFFSETS, TimeWindow
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, Option, command, report, tell
+from walrusmq.cli.parsing.commands import Failed, Option, command, listed, report, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.records.record_schemas import DecodingLine
@@ -32,9 +34,10 @@ from walrusmq.runtime.text.plurals import counted
 if TYPE_CHECKING:
     from datetime import datetime
 
+    from walrusmq.cli.consume.record_filter import RecordFilter
     from walrusmq.client import Admin, Consumer, Record, TopicPartition
     from walrusmq.client.admin.admin import Segment
-    from walrusmq.client.consumer.isolation import IsolationLevel
+    from walrusmq.protocol.records.header import BatchHeader
 
 CHECK_INTERVAL_S = 0.5
 """How often to check for changed leaders, a closed output pipe, and offsets that are due to be committed."""
@@ -57,18 +60,12 @@ EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
     walrusmq consume orders --follow --since 10m     # the last ten minutes, then new records
     walrusmq consume orders --since 9:00 --until 9:05 --key ada
+    walrusmq consume orders --find INV-1042          # search keys, values and headers
     walrusmq consume orders --group billing -f       # resume from the group's committed offsets
     walrusmq consume jobs --share-group workers -f   # take records as from a queue
     walrusmq consume orders --json | jq .value
     walrusmq consume orders --format '{offset} {key}={value}'
 """
-
-
-class Start(NamedTuple):
-    """Where to begin in each partition: not before an offset, and at most this many records before the end."""
-
-    offset: int | None = None
-    last: int | None = None
 
 
 def _group(context: click.Context, option: click.Parameter, name: str | None) -> str | None:
@@ -165,7 +162,19 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
 )
 @click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
 @click.option(
-    "--until", cls=Option, section=OUTPUT, callback=_since, metavar="TIME", help="Stop each partition at this time."
+    "--until",
+    cls=Option,
+    section=OUTPUT,
+    callback=_since,
+    metavar="TIME",
+    help="Print only the records before this time.",
+)
+@click.option(
+    "--find",
+    cls=Option,
+    section=OUTPUT,
+    metavar="TEXT",
+    help="Print only the records with this text in their key, value or headers, in any case.",
 )
 @click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with this key, as it is printed.")
 @click.option(
@@ -212,114 +221,108 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
 )
 @registry_options("the cluster's own, but --decode prefers SCHEMA_REGISTRY_URL")
 @bootstrap_option
-async def consume(
-    topics: tuple[str, ...],
-    follow: bool,
-    most: int | None,
-    group: str | None,
-    share_group: str | None,
-    rack: str | None,
-    from_beginning: bool,
-    since: datetime | None,
-    last: int | None,
-    start: Start | None,
-    partition: int | None,
-    until: datetime | None,
-    key: str | None,
-    headers: tuple[tuple[str, bytes | None], ...],
-    uncommitted: bool,
-    line: Line | None,
-    template: Line | None,
-    decode: bool | None,
-    bootstrap: Servers,
-) -> int:
+async def consume(bootstrap: Servers, **given: Any) -> int:
     """Print the records of topics.
 
     On a terminal, it prints each record's partition, offset, key, value and headers. In a pipe, it prints only values.
     """
-    from walrusmq.client import Admin
+    options = ConsumeOptions(**given)
+    options.check()
+    line = await _choose_line(options, bootstrap)
+
+    if options.share_group is None:
+        return await _consume_partitions(options, bootstrap, line)
+
+    return await consume_shared(
+        bootstrap,
+        options.topics,
+        options.share_group,
+        line,
+        most=options.most,
+        follows=options.follow,
+        from_beginning=options.from_beginning,
+        unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
+    )
+
+
+async def _choose_line(options: ConsumeOptions, bootstrap: Servers) -> Line:
+    line = options.template or options.line or usual_line()
+    if options.decode is False:
+        return line
+    if options.decode or has_registry_options():
+        return DecodingLine(line, bootstrap, await needed_registry(bootstrap))
+    return line if line is json_line else DecodingLine(line, bootstrap, None)
+
+
+async def _make_filter(options: ConsumeOptions, bootstrap: Servers, line: Line) -> RecordFilter:
+    from walrusmq.cli.consume.record_filter import RecordFilter
+
+    decoder = line if isinstance(line, DecodingLine) else DecodingLine(line, bootstrap, None)
+    decodes = options.decode is not False and await decoder.may_decode()
+    return RecordFilter(options.key, options.headers, decoder if decodes else None, options.find)
+
+
+def _consumer_settings(options: ConsumeOptions) -> dict[str, Any]:
     from walrusmq.client.consumer.group.assignors import ASSIGNORS
 
-    if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
-        raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
-
-    is_filtered = key is not None or bool(headers)
-    if (is_filtered or until is not None) and (group is not None or share_group is not None):
-        raise click.UsageError("a group reads every record: --until, --key and --header work only without one")
-    if until is not None and follow:
-        raise click.UsageError("choose one: --until or --follow")
-    if until is not None and since is not None and until <= since:
-        raise click.UsageError("--until must be later than --since")
-
-    line = template or line or usual_line()
-    if decode is not False and (decode or has_registry_options()):
-        line = DecodingLine(line, bootstrap, await needed_registry(bootstrap))
-    elif decode is None and line is not json_line:
-        line = DecodingLine(line, bootstrap, None)
-
-    if share_group is not None:
-        if uncommitted or any(option is not None for option in (group, partition, last, start, since, rack)):
-            raise click.UsageError(
-                "--share-group goes only with --from-beginning, --follow, --max, --json and --format"
-            )
-        if not share_group.strip():
-            raise click.UsageError("--share-group needs a name")
-        return await consume_shared(
-            bootstrap,
-            topics,
-            share_group,
-            line,
-            most=most,
-            follows=follow,
-            from_beginning=from_beginning,
-            unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
-        )
-
-    if group is not None and (partition is not None or last is not None or start is not None or since is not None):
-        reset = wording.command("groups reset", group, "--to", "WHERE")
-        raise click.UsageError(f"a group resumes from its committed offsets: {reset} moves them")
-    starts = [name for name, given in (("--since", since), ("--last", last), ("--offset", start)) if given is not None]
-    if from_beginning and starts:
-        raise click.UsageError(f"choose one: --from-beginning or {starts[0]}")
-    if len(starts) > 1:
-        click.echo(f"With {' and '.join(starts)}, each partition begins at whichever comes last.", err=True)
-
-    start = start or Start()
-    if last is not None and (start.last is None or last < start.last):
-        start = start._replace(last=last)
-
-    wanted = None
-    if is_filtered:
-        decoder = line if isinstance(line, DecodingLine) else DecodingLine(line, bootstrap, None)
-        wanted = RecordFilter(key, headers, decoder=None if decode is False else decoder)
-
-    printer = Printer(line, group)
-    isolation: IsolationLevel = "read_uncommitted" if uncommitted else "read_committed"
-    settings: dict[str, Any] = {"auto_offset_reset": since or "earliest", "isolation_level": isolation, "rack": rack}
-    if group is not None:  # a member offers every assignor, so that one matches those of the other members
+    settings: dict[str, Any] = {
+        "auto_offset_reset": options.since or "earliest",
+        "isolation_level": options.isolation,
+        "rack": options.rack,
+    }
+    if options.group is not None:  # a member offers every assignor, so that one matches those of the other members
         settings["assignors"] = tuple(ASSIGNORS)
-    if not follow:
+    if not options.follow:
         settings["unreachable_timeout_ms"] = UNREACHABLE_TIMEOUT_MS
+    return settings
+
+
+async def _consume_partitions(options: ConsumeOptions, bootstrap: Servers, line: Line) -> int:
+    from walrusmq.client import Admin
+
+    group = options.group
+    printer = Printer(line, group)
+    subscribed = () if group is None else options.topics
+
     async with Admin(bootstrap) as admin:
-        partitions = Partitions(admin, topics, partition, start, isolation, until)
+        partitions = Partitions(admin, options)
         await partitions.refresh()
-        if group is not None and partitions.offline and not follow:
+        if group is not None and partitions.offline and not options.follow:
             raise Failed("a group can't skip partitions: read the others without --group, or wait with --follow")
+        if group is not None and options.from_beginning:
+            await _warn_if_resuming(admin, group, options.topics)
+
+        wanted = await _make_filter(options, bootstrap, line) if options.is_filtered else None
         try:
-            async with printer.consuming(bootstrap, *(() if group is None else topics), **settings) as consumer:
-                reading = ConsumeRun(consumer, printer, partitions, follows=follow, is_in_group=group is not None)
-                await reading.run(most, wanted)
-                ends = reading.ends
+            async with printer.consuming(bootstrap, *subscribed, **_consumer_settings(options)) as consumer:
+                reading = ConsumeRun(consumer, printer, partitions, options)
+                await reading.run(options.most, wanted)
         except BrokenPipeError:
             if group is not None and printer.output.written_bytes:
                 report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
             raise
-        if not (follow or uncommitted or partitions.is_incomplete) and most is None and until is None:
-            await partitions.report_held_back(ends)
 
-    if wanted is not None and not follow:
-        _explain_matches(wanted, start.last)
-    return FAILED if partitions.is_incomplete and not follow else 0
+        if options.follow:
+            return 0
+        if not (options.uncommitted or partitions.is_incomplete) and options.most is None and options.until is None:
+            await partitions.report_held_back(reading.ends)
+
+    if wanted is not None:
+        _explain_matches(wanted, options.beginning.last)
+    return FAILED if partitions.is_incomplete else 0
+
+
+async def _warn_if_resuming(admin: Admin, group: str, topics: Sequence[str]) -> None:
+    from walrusmq.client import ClientError
+
+    # The consumer asks for the same offsets, and reports a failure or waits for its end.
+    with contextlib.suppress(ClientError, TimeoutError):
+        async with asyncio.timeout(STUCK_AFTER_S):
+            offsets = await admin.group_offsets(group)
+
+        if any(offset and where.topic in topics for where, offset in offsets.items()):
+            reset = wording.command("groups reset", group, "--to", "earliest")
+            tell(f"--from-beginning has no effect where the group has offsets: {reset} moves them.", err=True)
 
 
 def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
@@ -337,21 +340,19 @@ def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
 class Partitions:
     """The partitions to read. An unavailable partition is reported, and doesn't block the rest."""
 
-    def __init__(
-        self,
-        admin: Admin,
-        topics: Sequence[str],
-        number: int | None,
-        start: Start,
-        isolation: IsolationLevel,
-        until: datetime | None = None,
-    ) -> None:
-        self._isolation = isolation
-        self._until = until
+    def __init__(self, admin: Admin, options: ConsumeOptions) -> None:
+        self._isolation = options.isolation
+        self._until = options.until
         self._admin = admin
-        self._topics = topics
-        self._number = number
-        self._start = start
+        self._topics = options.topics
+        self._number = options.partition
+        self._start = options.beginning
+
+        self.window: TimeWindow | None = None
+        """--last needs a fixed end to count back from, so with it, --until ends at the first record that is too new."""
+        if options.until is not None and self._start.last is None:
+            self.window = TimeWindow(options.since, options.until)
+
         self._ids: dict[str, bytes] = {}
         self._online: set[TopicPartition] = set()
         self._original: set[TopicPartition] = set()
@@ -385,6 +386,9 @@ class Partitions:
         if not leaders:
             describe = wording.command("topics describe", topics[0].name)
             raise Failed(f"there is no partition {self._number}: {describe} shows them")
+        if not self._original and (lacking := set(self._ids) - {where.topic for where in leaders}):
+            tell(f"There is no partition {self._number} in {listed(lacking)}, so nothing is read there.", err=True)
+
         offline = {where for where, leader in leaders.items() if leader < 0}
         if names := ", ".join(map(str, sorted(offline - self.offline))):
             report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))
@@ -423,12 +427,12 @@ class Partitions:
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")
 
-        if self._until is not None:
-            for topic in {where.topic for where in new}:
-                numbers = [where.partition for where in new if where.topic == topic]
-                found = await self._admin.find_offsets(topic, self._until or "latest", partitions=numbers)
-                self.counted_from |= {where: min(at, ends[where]) for where, at in found.items()}
-                ends |= {where: self.counted_from[where] for where in found}
+        for where, first_too_new in (await self._find_too_new(new)).items():
+            if self.window is None:
+                ends[where] = min(first_too_new, ends[where])
+            else:
+                self.window.begin(where, first_too_new=first_too_new, end=ends[where])
+                self.counted_from[where] = self.window.stops[where]
 
         await consumer.assign(old | new)
         if self._start == Start():
@@ -443,6 +447,15 @@ class Partitions:
             if offset is not None and offset < first:
                 click.echo(f"{where} begins at offset {first}, not {offset}.", err=True)
             consumer.seek(where, max(first, min(offset or 0, end), latest.get(where, 0)))
+
+    async def _find_too_new(self, partitions: set[TopicPartition]) -> dict[TopicPartition, int]:
+        """With --until: the offset of each partition's first record from that time on."""
+        found: dict[TopicPartition, int] = {}
+        if self._until is not None:
+            for topic in {where.topic for where in partitions}:
+                numbers = [where.partition for where in partitions if where.topic == topic]
+                found |= await self._admin.find_offsets(topic, self._until, partitions=numbers)
+        return found
 
     async def report_held_back(self, ends: dict[TopicPartition, int]) -> None:
         """Report the partitions whose last records weren't printed because a transaction is still open."""
@@ -506,14 +519,13 @@ def _nodes_are_down(segment: Segment) -> str:
 class ConsumeRun:
     """One run of the command. One task prints records, and a second task watches the leaders and commits offsets."""
 
-    def __init__(
-        self, consumer: Consumer, printer: Printer, partitions: Partitions, *, follows: bool, is_in_group: bool
-    ) -> None:
+    def __init__(self, consumer: Consumer, printer: Printer, partitions: Partitions, options: ConsumeOptions) -> None:
         self._consumer = consumer
         self._printer = printer
         self._partitions = partitions
-        self._follows = follows
-        self._is_in_group = is_in_group
+        self._follows = options.follow
+        self._is_in_group = options.group is not None
+        self._window = partitions.window
         self._ends: dict[TopicPartition, int] = {}
         """Without --follow: the offset at which reading stops in each partition."""
         self._positions: dict[TopicPartition, int] = {}
@@ -528,6 +540,9 @@ class ConsumeRun:
 
     async def run(self, maximum: int | None, wanted: RecordFilter | None = None) -> None:
         """Print up to this many records, of those that are ``wanted``."""
+        if wanted is not None:
+            self._consumer._begin_read().fetcher.sieve = partial(self._needs_decoding, wanted)
+
         try:
             if not self._is_in_group:
                 await self._partitions.assign(self._consumer)
@@ -554,12 +569,21 @@ class ConsumeRun:
             await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
 
+    def _needs_decoding(self, wanted: RecordFilter, header: BatchHeader, body: bytes) -> bool:
+        """A batch that reaches beyond --until is looked through for latecomers."""
+        is_beyond = self._window is not None and header.max_timestamp >= self._window.until_ms
+        return is_beyond or wanted.may_be_in(body)
+
     async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:
-        most = left if wanted is None else None
+        most = left if wanted is None and self._window is None else None
         batches = self._consumer.batches(None if most is None else 1) if self._follows else self._until_end(most)
-        progress = ConsumeProgress(self._consumer, self._ends)
+        progress = ConsumeProgress(self._consumer, self._ends, is_search=wanted is not None)
         async for found in batches:
-            records = found if wanted is None else (await wanted.pick(found))[:left]
+            records = found if self._window is None else self._window.pick(found)
+            if wanted is not None:
+                records = await wanted.pick(records)
+
+            records = records[:left]
             progress.count(read=len(found), printed=len(records))
             await self._printer.print(records)
 
@@ -567,6 +591,16 @@ class ConsumeRun:
                 left -= len(records)
                 if left <= 0:
                     return
+
+        if self._window is not None and (names := listed(self._window.doubtful)):
+            stop = f"Reading stopped after {LOOK_AHEAD_OFFSETS:,} newer records in a row"
+            tell(f"Timestamps are out of order in {names}. {stop}: a later --until reads on.", err=True)
+
+    def _follow_latecomers(self, where: TopicPartition, records: list[Record]) -> None:
+        if self._window is not None:
+            self._window.follow(where, records, self._consumer.position(where) or 0)
+            self._ends[where] = self._window.stops[where]
+            self._partitions.counted_from[where] = self._ends[where]
 
     async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
         """Yield the records up to the end offsets.
@@ -582,6 +616,7 @@ class ConsumeRun:
             if not found:
                 break
             ((where, records),) = found.items()
+            self._follow_latecomers(where, records)
             if records[-1].offset >= (end := self._ends.get(where, 0)):
                 requested = [record for record in records if record.offset < end]
                 consumer.seek(where, records[len(requested)].offset)
@@ -592,6 +627,7 @@ class ConsumeRun:
         if self._has_more():
             async for record in consumer.read(until="end"):
                 where = TopicPartition(record.topic, record.partition)
+                self._follow_latecomers(where, [record])
                 if record.offset < self._partitions.counted_from.get(where, MAX_OFFSET):
                     yield [record]
             await self._partitions.check_not_deleted()

@@ -22,12 +22,14 @@ UPDATE_S = 0.2
 class ConsumeProgress:
     """The progress towards ``ends``. With --follow there are none, and so there is no bar."""
 
-    def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
+    def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int], *, is_search: bool) -> None:
         self._consumer = consumer
         self._ends = ends
         self._is_shown = bool(ends) and BAR.is_wanted
         self._shares_screen = self._is_shown and not _prints_to_a_file()
         self._read = 0
+        self._searched_offsets = self._count_unread() if is_search else None
+        """A search passes over most records without decoding them, so it counts offsets."""
         self._update_at_s = 0.0
 
     def count(self, *, read: int, printed: int) -> None:
@@ -40,7 +42,12 @@ class ConsumeProgress:
             BAR.hide()
         elif time.monotonic() >= self._update_at_s:
             self._update_at_s = time.monotonic() + UPDATE_S
-            BAR.show(f"read {counted(self._read, 'record')}", self._read, self._read + self._count_unread())
+            self._show()
+
+    def _show(self) -> None:
+        unread = self._count_unread()
+        read = self._read if self._searched_offsets is None else max(self._read, self._searched_offsets - unread)
+        BAR.show(f"read {counted(read, 'record')}", read, read + unread)
 
     def _count_unread(self) -> int:
         assigned = self._consumer.assignment()

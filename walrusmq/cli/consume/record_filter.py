@@ -1,4 +1,4 @@
-"""Picks the records that ``consume --key`` and ``--header`` ask for."""
+"""Picks the records that ``consume --find``, ``--key`` and ``--header`` ask for."""
 
 from __future__ import annotations
 
@@ -11,25 +11,28 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.consume.record_lines import visible
+from walrusmq.client.record_search import JAVA_NUMBER_BYTES, Search, binary_keys, may_name_schema
 
 if TYPE_CHECKING:
     from walrusmq.cli.records.record_schemas import DecodingLine
     from walrusmq.client import Record
 
-JAVA_NUMBER_BYTES = (4, 8)
-"""What IntegerSerializer and LongSerializer write."""
-
 _CONTROL_BYTE = re.compile(rb"[\x00-\x08]")
 
 
 class RecordFilter:
-    """Matches the records with a key, and with all of some headers. A header without a value may have any.
+    """Matches the records with a text, a key, and all of some headers. A header without a value may have any.
 
-    A key matches as it is stored, and in each form in which ``consume`` prints it. ``decoder`` is None with --raw.
+    A key matches as it is stored, and in each form in which ``consume`` prints it. ``decoder`` is None if
+    nothing is decoded.
     """
 
     def __init__(
-        self, key: str | None, headers: Sequence[tuple[str, bytes | None]], decoder: DecodingLine | None
+        self,
+        key: str | None,
+        headers: Sequence[tuple[str, bytes | None]],
+        decoder: DecodingLine | None,
+        find: str | None = None,
     ) -> None:
         self.matched = 0
         """How many records have matched."""
@@ -39,11 +42,27 @@ class RecordFilter:
         self._stored = os.fsencode(key or "")
         self._headers = headers
         self._decoder = decoder
+        self._search = None if find is None else Search(find)
+
+        self._key_traces = [self._stored.partition(b"\\")[0].partition("\ufffd".encode())[0], *binary_keys(key or "")]
+        """A matching key without a schema contains one of these. Up to its first escape, it is printed as it is."""
 
         self._values: list[object] = [key]
         """What a decoded key may equal. A string needs no quotes, and spaces and the order of fields don't count."""
         with contextlib.suppress(ValueError, RecursionError):  # most keys aren't JSON
             self._values.append(json.loads(key or ""))
+
+    def may_be_in(self, body: bytes) -> bool:
+        """Whether a record of an unpacked batch may match."""
+        for name, content in self._headers:
+            if name.encode(errors="surrogateescape") not in body or (content or b"") not in body:
+                return False
+
+        if not any(trace in body for trace in self._key_traces):
+            return self._decoder is not None and may_name_schema(body, ["key"])
+        if self._search is not None and not self._search.may_be_in(body):
+            return self._decoder is not None and may_name_schema(body)
+        return True
 
     async def pick(self, records: list[Record]) -> list[Record]:
         """The records that match."""
@@ -54,6 +73,13 @@ class RecordFilter:
             if self._decoder is not None:
                 await self._decoder.prepare_keys(records)
             records = [record for record in records if self._has_key(record)]
+
+        if self._search is not None:
+            decode = None
+            if self._decoder is not None:
+                await self._decoder.prepare(records)
+                decode = self._decoder.text_of
+            records = [record for record in records if self._search.matches(record, decode)]
 
         self.matched += len(records)
         return records
@@ -73,7 +99,7 @@ class RecordFilter:
         if b"\\" in self._stored and self._text in _escaped_forms(key):
             return True
 
-        decoded = None if self._decoder is None else self._decoder.decoded_key(record)
+        decoded = None if self._decoder is None else self._decoder.text_of(record, "key")
         if decoded is not None and json.loads(decoded) in self._values:
             return True
         if _is_text(key):

@@ -39,6 +39,16 @@ class DecodingLine:
         self._loaded: set[object] = set()
         self._told: set[object] = set()
 
+    async def may_decode(self) -> bool:
+        """False if there is certainly no registry."""
+        from walrusmq.client import ClientError
+
+        try:
+            self._registry = self._registry or await own_registry(self._bootstrap)
+        except (ClientError, Failed):
+            return True  # it is tried again, and reported, if a record names a schema
+        return self._registry is not None
+
     async def prepare(self, records: Sequence[Record]) -> None:
         """Fetch the records' schemas. A failure raises Failed only if the user asked for decoding."""
         for record in records:
@@ -106,11 +116,13 @@ class DecodingLine:
 
         return decoded
 
-    def decoded_key(self, record: Record) -> bytes | None:
-        """The JSON text of a prepared record's key, if it can be decoded."""
+    def text_of(self, record: Record, part: str) -> bytes | None:
+        """The JSON text of a prepared record's ``"key"`` or ``"value"``, if it can be decoded."""
         if self._deserializer is None:
             return None
-        return self.decoded_parts(record._replace(value=None)).get("key")
+
+        alone = record._replace(value=None) if part == "key" else record._replace(key=None)
+        return self.decoded_parts(alone).get(part)
 
     def _warn_once(self, kind: object, record: Record, why: str) -> None:
         if kind not in self._told and (len(self._told) < MAX_NOTES or kind == "many"):

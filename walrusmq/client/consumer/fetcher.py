@@ -14,7 +14,7 @@ from functools import partial
 
 from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES, MAX_WAIT_MS, FetchSession
 from walrusmq.client.consumer.outages import Outages
-from walrusmq.client.consumer.positions import NO_OFFSET, PARTITION_BYTES, Position
+from walrusmq.client.consumer.positions import NO_OFFSET, PARTITION_BYTES, Position, Sieve
 from walrusmq.client.consumer.preferred_replicas import PreferredReplicas
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
@@ -62,6 +62,8 @@ class Fetcher:
         rack: str | None = None,
     ) -> None:
         self.isolation = isolation
+        self.sieve: Sieve | None = None
+        """For the positions that are added from now on."""
         self.positions: dict[TopicPartition, Position] = {}
         self.readable: OrderedDict[Position, int] = OrderedDict()
         """Positions with buffered records, and their sizes. They are read in turn."""
@@ -111,6 +113,7 @@ class Fetcher:
 
     def add(self, position: Position) -> None:
         """Start fetching a partition."""
+        position.sieve = self.sieve
         self.positions[position.where] = position
         self._hurried.add(position)
         self.recheck(position)

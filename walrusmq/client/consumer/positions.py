@@ -8,19 +8,19 @@ out* to the user's code. It is then *in progress* until it is *handled* (see ``p
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from struct import Struct
 
 from walrusmq.client.consumer.isolation import Aborts
 from walrusmq.client.consumer.uncommitted import Uncommitted
-from walrusmq.client.decoding import MAX_RUN, decode_records
+from walrusmq.client.decoding import MAX_RUN, decode_first, decode_records
 from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import ClientError, Unreadable
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.fetch import AbortedTransaction
-from walrusmq.protocol.records.header import CODEC_AT, CONTROL, TRANSACTIONAL
+from walrusmq.protocol.records.header import CODEC_AT, CONTROL, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.record_bytes import unpack
 
@@ -29,6 +29,8 @@ PARTITION_BYTES = 1 << 20
 MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
 """Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""
+SAMPLE_BYTES = 64 << 10
+"""Batches that a `Sieve` rules out yield one record in this many bytes, which tells the reader how far it is."""
 
 USER = "user"
 GROUP = "group"
@@ -40,6 +42,9 @@ _PLACE = Struct(">qi")
 """Base offset and length, which every batch begins with."""
 _LAST_DELTA = Struct(">i")
 LAST_DELTA_AT = 23
+
+Sieve = Callable[[BatchHeader, bytes], bool]
+"""Says whether an unpacked batch may hold a record that a search wants."""
 
 
 class Position:
@@ -54,9 +59,9 @@ class Position:
         "_header",
         "_open_bytes",
         "_origin",
+        "_sample_at_bytes",
         "_skips",
         "_unhandled",
-        "_unpacked_bytes",
         "at",
         "attempts",
         "buffered_bytes",
@@ -72,10 +77,12 @@ class Position:
         "is_orphan",
         "min_commit",
         "old_topic_id",
+        "sieve",
         "start_at",
         "topic_id",
         "uncommitted",
         "unpacked",
+        "unpacked_bytes",
         "unreadable",
         "until",
         "where",
@@ -108,7 +115,10 @@ class Position:
         """How many handlers of ``process`` are running, including those of stale records."""
         self.fetch_bytes = PARTITION_BYTES
         """How much the next fetch asks for."""
-        self._unpacked_bytes = 0
+        self.unpacked_bytes = 0
+        """The size of all batches that were unpacked so far."""
+        self.sieve: Sieve | None = None
+        self._sample_at_bytes = 0
         self._forget(offset)
 
     def __repr__(self) -> str:
@@ -390,6 +400,14 @@ class Position:
         """The first offset and the end of each buffered run of markers and aborted records."""
         return [(batch.start, batch.stop) for batch in self._batches if isinstance(batch, range)]
 
+    def widen(self, min_offset: int) -> int:
+        """Before any unpacking: go back to the first batch's start, but not below an offset. Returns the new offset."""
+        assert self._after is not None
+        if self._batches and not isinstance(first := self._batches[0], range):
+            base_offset: int = _PLACE.unpack_from(first)[0]
+            self._after = min(self._after, max(min_offset, base_offset))
+        return self._after
+
     def unpack(self) -> None:
         """Unpack more records if none are ready. Raises `error` once all records before it have been handed out.
 
@@ -417,6 +435,7 @@ class Position:
             self._skips = [skip for skip in self._skips if skip.stop > start]
             start = self._past_skips(start)
 
+        is_ruled_out = False
         try:
             if self._chunks is None:
                 batch = self._batches.popleft()
@@ -433,8 +452,15 @@ class Position:
                 header, body = unpack(batch, MAX_UNPACKED_BYTES)
                 self._header = header
                 self._open_bytes = len(body)
-                self._unpacked_bytes = self._unpacked_bytes + len(body)
-                self._chunks = decode_records(*self.where, header, body)
+                self.unpacked_bytes = self.unpacked_bytes + len(body)
+                is_ruled_out = self.sieve is not None and not self.sieve(header, body)
+                if is_ruled_out and not self._takes_sample():
+                    self._open_bytes = 0
+                    self._after = max(start, header.last_offset + 1)
+                    return
+
+                decode = decode_first if is_ruled_out else decode_records
+                self._chunks = decode(*self.where, header, body)
             records = next(self._chunks, None)
         except KafkaError as error:
             self.error = Unreadable(*self.where, start, str(error))
@@ -449,7 +475,8 @@ class Position:
             self._after = max(start, self._header.last_offset + 1)
             return
 
-        self._after = max(start, records[-1].offset + 1)
+        last_offset = self._header.last_offset if is_ruled_out else records[-1].offset
+        self._after = max(start, last_offset + 1)
         if records[0].offset < start:
             records = [record for record in records if record.offset >= start]
         for skip in self._skips:
@@ -466,9 +493,17 @@ class Position:
         self.unpacked = records
         self.at = 0
 
+    def _takes_sample(self) -> bool:
+        """Whether the current batch yields its first record although it is ruled out. The last one at hand does."""
+        if self._header.record_count < 1 or (self._batches and self.unpacked_bytes < self._sample_at_bytes):
+            return False
+
+        self._sample_at_bytes = self.unpacked_bytes + SAMPLE_BYTES
+        return True
+
     def drop_beyond(self, max_bytes: int) -> None:
         """Drop the buffered batches if more than ``max_bytes`` have been unpacked. They will be fetched again."""
-        if self._unpacked_bytes > max_bytes and self._batches:
+        if self.unpacked_bytes > max_bytes and self._batches:
             self._batches.clear()
             self.fetched = self._header.last_offset + 1
             self.buffered_bytes = 0
@@ -477,9 +512,9 @@ class Position:
     def hand_out(self, max_records: int | None = None) -> list[Record]:
         """Return the next records that have arrived, even if they were stored in several batches."""
         requested = max_records or MAX_RUN
-        max_bytes = self._unpacked_bytes + MAX_JOINED_BYTES
+        max_bytes = self.unpacked_bytes + MAX_JOINED_BYTES
         for _ in range(2 * MAX_JOINED_BATCHES):  # a batch takes at least two steps
-            is_enough = len(self.unpacked) - self.at >= requested or self._unpacked_bytes > max_bytes
+            is_enough = len(self.unpacked) - self.at >= requested or self.unpacked_bytes > max_bytes
             if is_enough or (self._chunks is None and not self._batches):
                 break
             self._unpack_more()

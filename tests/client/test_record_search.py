@@ -1,0 +1,93 @@
+"""What a search finds, and that ruling out whole batches hides none of it."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+
+import pytest
+
+from walrusmq.cli.consume.record_filter import RecordFilter
+from walrusmq.cli.consume.record_lines import visible
+from walrusmq.client.consumer.positions import Position
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.record_search import Search, may_name_schema
+from walrusmq.client.records import Record
+from walrusmq.protocol.records import batch
+from walrusmq.protocol.records.record_bytes import unpack
+from walrusmq.schemas.framing import frame, unframe
+
+WORDS = ["Ada", "Müller", "STRASSE", "straße", "ΟΔΟΣ", "a/b", "\\", "n", '"', " ", "\n", ",", "😀", "1001", "\ufffd"]
+
+
+@pytest.mark.parametrize(
+    ("text", "value", "is_found"),
+    [
+        ('"a": "b"', b'{"a":"b"}', True), ('"a":"b"', b'{"a" :\n"b"}', True), ('  "a": [  1,  2', b'{"a":[1,2]}', True),
+        ('"a": "b"', b'{"a":"c","b":1}', False), ("a b", b"a\n  b", True), ("a b", b"ab", False), (" a", b"a", False),
+        ("10:30", b"10: 30", False), ("a/b<", rb"a\/b\u003C", True), ("äö", rb"\u00e4\u00d6", True),
+        ("c:\\x", rb"c:\\x", True), ("straße", b"STRASSE", True), ("00 ff", b"a\0\xff", True), ("41 42", b"AB", False),
+    ],
+)  # fmt: skip
+def test_layout_and_escapes_do_not_count(text, value, is_found):
+    assert Search(text).matches(Record("t", 0, 0, 0, None, value)) is is_found
+
+
+def some_text(chance):
+    return "".join(chance.choices(WORDS, k=chance.randint(1, 2)))
+
+
+def some_data(chance):
+    text = some_text(chance)
+    plain = [None, b"", text.encode(), json.dumps({text: 1}).encode(), text.encode()[:-1], (1001).to_bytes(4)]
+    return chance.choice([*plain, b"x" * chance.choice([46, 200, 9000]), frame(chance.randrange(2**31), b"")])
+
+
+def some_batch(chance, first):
+    records = []
+    for offset in range(first, first + chance.randint(1, 3)):
+        headers = chance.choice([(), (), (("h", some_data(chance)),), (("__value_schema_id", frame(1, b"")),)])
+        records.append(batch.Record(offset, chance.randrange(10**6), some_data(chance), some_data(chance), headers))
+    return bytes(batch.encode_batch(records))
+
+
+def read(data, wanted=None):
+    position = Position(TopicPartition("t", 0), b"", 0, 0)
+    position.sieve = wanted and (lambda _, body: wanted.may_be_in(body))
+    position.buffer_batches(memoryview(data), ())
+
+    records = position.hand_out()
+    assert position.next_offset == position.fetched
+    return records
+
+
+@pytest.mark.parametrize("seed", range(10))
+async def test_the_short_cut_finds_what_a_full_decoding_does(seed):
+    chance = Random(seed)
+    data = b"".join(some_batch(chance, first) for first in range(0, 120, 3))
+    everything = read(data)
+
+    filters = [RecordFilter(None, (), None, find=text) for text in [*WORDS, "0x03e9", "03 e9", '":1']]
+    filters.append(RecordFilter("1001", (), None))
+    for record in everything[:15]:
+        filters.append(RecordFilter(visible(record.key or b""), (), None))
+        filters.append(RecordFilter(None, record.headers, None, find=some_text(chance).swapcase()))
+
+    for wanted in filters:
+        assert await wanted.pick(read(data, wanted)) == await wanted.pick(everything)
+    assert any(wanted.matched for wanted in filters)
+    assert 0 < len(read(data, RecordFilter(None, (), None, find="absent"))) < 10
+
+
+def test_a_batch_that_names_a_schema_is_never_ruled_out():
+    chance = Random(1)
+    answers = set()
+    for _ in range(500):
+        data = some_batch(chance, 0)
+        for part in ("key", "value"):
+            answer = may_name_schema(unpack(data)[1], [part])
+            framed = [unframe(getattr(each, part) or b"", each.headers, is_key=part == "key") for each in read(data)]
+            assert answer or not any(framed)
+            answers.add(answer)
+
+    assert answers == {False, True}
