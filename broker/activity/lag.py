@@ -135,7 +135,8 @@ class LagWatch:
 
         if key not in self._behind and lag.seconds >= BEHIND_S and has_room:
             self._behind.add(key)
-            logger.warning("%s.", behind(lag).what, extra=lag._asdict())
+            measured = {name: value for name, value in lag._asdict().items() if name not in ("trend", "waiting")}
+            logger.warning("%s.", behind(lag).what, extra=measured)
         elif key in self._behind and lag.seconds < CAUGHT_UP_S:
             self._behind.remove(key)
             logger.info("group %s has caught up in %s", *key)

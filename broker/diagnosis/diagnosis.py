@@ -7,15 +7,18 @@ from collections.abc import Collection, Sequence
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.diagnosis.backlogs import find_backlogs
+from walrusmq.broker.diagnosis.write_rates import find_write_rates
 from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.lifecycle import ROUTINE
 from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
 from walrusmq.findings.finding import Finding, from_wire, warning
 from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
-from walrusmq.findings.stuck_groups import find_stuck_groups
+from walrusmq.findings.stuck_groups import Backlog, find_stuck_groups
+from walrusmq.findings.trends import Trend, read_rates
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
@@ -30,6 +33,10 @@ class Diagnosis:
         self._activity = activity
         self._user = user
         self._access = node.access_of(user.principal, user.host)
+
+        self.stuck: set[str] = set()
+        self.trends: dict[str, dict[str, Trend]] = {}
+        """What `of_applications` has found last, by group and topic."""
 
     async def for_doctor(self, lags: Sequence[Lag], examined: Collection[int]) -> list[Finding]:
         """What ``doctor`` can't see from outside. Through a gateway, that includes the nodes it hasn't ``examined``."""
@@ -75,7 +82,39 @@ class Diagnosis:
             async for lag in node.slicer.each(lags)
             if (lag.records or lag.unknown_partitions) and self._access.sees(lag.topic, lag.group)
         ]
-        return about_applications(reports, stuck, visible) + failures
+
+        self.stuck = {group.group for group in stuck}
+        self.trends = await self._find_trends(reports, visible)
+        return about_applications(reports, stuck, await self._explain(visible, backlogs)) + failures
+
+    async def _find_trends(self, reports: list[ClientReport], lags: list[Lag]) -> dict[str, dict[str, Trend]]:
+        reads = read_rates(reports)
+        late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S and (lag.group, lag.topic) in reads]
+        late.sort(key=lambda lag: -(lag.seconds or 0))
+        writes = await find_write_rates((lag.topic for lag in late), self._node, self._activity)
+
+        trends: dict[str, dict[str, Trend]] = {}
+        async for lag in self._node.slicer.each(late):
+            if lag.topic in writes and lag.group not in self.stuck and not lag.is_blocked:
+                trend = Trend(lag.records, reads[lag.group, lag.topic], writes[lag.topic])
+                trends.setdefault(lag.group, {})[lag.topic] = trend
+        return trends
+
+    async def _explain(self, lags: list[Lag], backlogs: list[Backlog]) -> list[Lag]:
+        """Add the trends, and the partitions that wait."""
+        waiting: dict[tuple[str, str], list[int]] = {}
+        async for backlog in self._node.slicer.each(backlogs):
+            if backlog.is_waiting:
+                topic, index = backlog.suspect.where
+                waiting.setdefault((backlog.suspect.group, topic), []).append(index)
+
+        return [
+            lag._replace(
+                trend=self.trends.get(lag.group, {}).get(lag.topic),
+                waiting=tuple(sorted(waiting.get((lag.group, lag.topic), ()))),
+            )
+            async for lag in self._node.slicer.each(lags)
+        ]
 
     async def _troubles(self, node_id: int) -> ClientReport | Finding | None:
         if not can_report(self._node, node_id):

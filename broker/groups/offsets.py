@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.records import RecordTable, RecordType, StateRecord
+from walrusmq.broker.groups.read_meter import ReadMeter
 from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.protocol.messages import consumer_group_records as consumers
 from walrusmq.protocol.messages import share_group_records as shares
@@ -66,11 +67,13 @@ OffsetsByTopic = Mapping[str, Mapping[int, CommittedOffset]]
 class Offsets:
     """The offsets of every group that has some, by topic and partition."""
 
-    __slots__ = ("_by_group", "_memory")
+    __slots__ = ("_by_group", "_memory", "_meters")
 
     def __init__(self, memory: FairBudget) -> None:
         self._memory = memory
         self._by_group: dict[str, dict[str, dict[int, CommittedOffset]]] = {}
+        self._meters: dict[tuple[str, str], ReadMeter] = {}
+        """By group and topic, once an offset has moved. Each goes with the last offset in its topic."""
 
     def __contains__(self, group_id: str) -> bool:
         return group_id in self._by_group
@@ -84,6 +87,11 @@ class Offsets:
     def of(self, group_id: str) -> OffsetsByTopic:
         """A group's offsets, which may be empty. Don't modify them."""
         return self._by_group.get(group_id, {})
+
+    def read_per_s(self, group_id: str, topic: str, now_ms: int) -> float | None:
+        """How fast a group's offsets in a topic have advanced lately, if that is known."""
+        meter = self._meters.get((group_id, topic))
+        return None if meter is None else meter.per_s(now_ms)
 
     def growth_bytes(self, group_id: str, committed: Mapping[TopicPartition, CommittedOffset]) -> int:
         """The change in memory use if these are set. It may be negative."""
@@ -105,6 +113,10 @@ class Offsets:
         present = partitions.get(partition)
         if present is not None and present.offset == committed.offset:
             committed = committed._replace(first_commit_ms=present.moved_ms)
+        elif present is not None:
+            if (meter := self._meters.get((group_id, topic))) is None:
+                meter = self._meters[group_id, topic] = ReadMeter()
+            meter.count(committed.offset - present.offset, committed.commit_ms)
         partitions[partition] = committed
 
         size_bytes = bytes_of_offset(committed)
@@ -124,12 +136,14 @@ class Offsets:
             self._memory.give_back(removed.owner, bytes_of_offset(removed))
         if not partitions:
             topics.pop(topic, None)
+            self._meters.pop((group_id, topic), None)
         if not topics:
             self._by_group.pop(group_id, None)
 
     def drop(self, group_id: str) -> None:
         """Forget all of a group's offsets."""
-        for partitions in self._by_group.pop(group_id, {}).values():
+        for topic, partitions in self._by_group.pop(group_id, {}).items():
+            self._meters.pop((group_id, topic), None)
             for committed in partitions.values():
                 self._memory.give_back(committed.owner, bytes_of_offset(committed))
 

@@ -11,6 +11,7 @@ from walrusmq.protocol.messages.clients import (
     UNMOVED_MS,
     ClientReport,
     PartitionOwner,
+    ReadRate,
     UncommittedTopic,
     UnmovedOffsets,
 )
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 
 #: The limit on the offsets and topics in a report. Further groups are only counted.
 MAX_UNMOVED_OFFSETS = 20_000
+#: The limit on the rates in a report. Further groups are only said to be behind.
+MAX_READ_RATES = 5_000
 #: A larger assignment would take too long to decode, so its member isn't named.
 MAX_ASSIGNMENT_BYTES = 65_536
 
@@ -37,7 +40,7 @@ def find_unmoved_offsets(
     """Add the unmoved offsets and the topics without commits to a report."""
     room = MAX_UNMOVED_OFFSETS
 
-    for group in (yield from _long_running(coordinator, access)):
+    for group in (yield from _running(coordinator, access, UNMOVED_MS)):
         if room <= 0:
             report.groups_left_out += 1
             continue
@@ -48,6 +51,7 @@ def find_unmoved_offsets(
             continue  # another node now coordinates it
 
         by_topic: dict[str, UnmovedOffsets] = {}
+        moved: dict[str, set[int]] = {}
         for topic in group.subscribed_topics() or ():
             yield
             if topic not in image.topics_by_name or not access.sees(topic):
@@ -59,6 +63,7 @@ def find_unmoved_offsets(
                 continue
 
             old = {index: at.offset for index, at in committed[topic].items() if at.moved_ms <= report.unmoved_since_ms}
+            moved[topic] = committed[topic].keys() - old.keys()
             if old:
                 by_topic[topic] = UnmovedOffsets(
                     group_id=group.group_id, topic=topic, indexes=list(old), offsets=list(old.values())
@@ -66,14 +71,25 @@ def find_unmoved_offsets(
                 room -= len(old)
 
         if by_topic:
-            yield from _add_owners(by_topic, group, image)
+            yield from _add_owners(by_topic, moved, group, image)
             report.unmoved += by_topic.values()
 
 
-def _long_running(coordinator: GroupCoordinator, access: Access) -> Steps[list[Group]]:
-    """The consumer groups that have had members for `UNMOVED_MS`."""
+def find_read_rates(coordinator: GroupCoordinator, access: Access, report: ClientReport, now_ms: int) -> Steps[None]:
+    """Add the pace of the groups that do move to a report."""
+    for group in (yield from _running(coordinator, access, 0)):
+        for topic in group.subscribed_topics() or ():
+            yield
+            shard = coordinator.shards.find(group.group_id)
+            per_s = None if shard is None else shard.offsets.read_per_s(group.group_id, topic, now_ms)
+            if per_s and access.sees(topic) and len(report.read_rates) < MAX_READ_RATES:
+                report.read_rates.append(ReadRate(group_id=group.group_id, topic=topic, offsets_per_s=per_s))
+
+
+def _running(coordinator: GroupCoordinator, access: Access, min_ms: int) -> Steps[list[Group]]:
+    """The consumer groups that have had members for at least this long."""
     groups = []
-    active_by_ms = coordinator.now_ms() - UNMOVED_MS
+    active_by_ms = coordinator.now_ms() - min_ms
 
     for shard in list(coordinator.shards.loaded):
         for group_id in list(shard.silent.with_members):
@@ -90,13 +106,18 @@ def _long_running(coordinator: GroupCoordinator, access: Access) -> Steps[list[G
     return groups
 
 
-def _add_owners(by_topic: dict[str, UnmovedOffsets], group: Group, image: ClusterImage) -> Steps[None]:
+def _add_owners(
+    by_topic: dict[str, UnmovedOffsets], moved: dict[str, set[int]], group: Group, image: ClusterImage
+) -> Steps[None]:
     unowned = {topic: set(unmoved.indexes) for topic, unmoved in by_topic.items()}
     members = list(group.members.values())
 
     for member in members:
         # A lone member is responsible even in the middle of a rebalance.
         assigned = unowned if len(members) == 1 else _find_assigned_partitions(member, image)
+        is_moving = any(
+            indexes if len(members) == 1 else indexes & assigned.get(topic, set()) for topic, indexes in moved.items()
+        )
 
         for topic in assigned.keys() & unowned.keys():
             if indexes := assigned[topic] & unowned[topic]:
@@ -104,6 +125,8 @@ def _add_owners(by_topic: dict[str, UnmovedOffsets], group: Group, image: Cluste
                 host = member.client_host.removeprefix("/")
                 owner = PartitionOwner(client_id=shortened(member.client_id), host=host, indexes=sorted(indexes))
                 by_topic[topic].owners.append(owner)
+                if is_moving:
+                    by_topic[topic].waiting += owner.indexes
         yield
 
 

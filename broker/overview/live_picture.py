@@ -404,6 +404,7 @@ class LivePicture:
                 "behindS": behind_s.get(group.group_id),
                 "members": [[member.client_id, member.client_host] for member in group.members],
                 **self._offsets(group),
+                **self._findings.outlook(group.group_id),
             }
             # A share group has start offsets, counts of finished records after them, and records in flight.
             for share in group.shares:

@@ -154,6 +154,7 @@ class Walk:
         end = self._read
         at = start = max(self.start, start_of_last(self._width, end, self._gaps))
         found: deque[Record] = deque(maxlen=self._reading.limit)
+        is_long_search = self._reading.search is not None and end != self.first
         oldest = None
         size_bytes = 0
 
@@ -165,7 +166,7 @@ class Walk:
             if (position := await self._fetch(at)) is None:
                 return
 
-            if at == start and self._reading.search is not None:  # or the next stretch would search this batch again
+            if at == start and is_long_search:  # or the next stretch would search this batch again
                 start = position.widen(max(self.start, start - MAX_WIDENING_OFFSETS))
 
             fetched_bytes = position.buffered_bytes

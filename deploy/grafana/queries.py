@@ -15,6 +15,8 @@ PRODUCE = 'api="Produce"'
 
 #: Graphs of topics and groups show the largest ones.
 TOP = 15
+#: An offset that grows by this much within a rate's interval has jumped over a gap, as after a restore.
+JUMP_OFFSETS = 2**30
 
 
 def of(metric: str, *matchers: str) -> str:
@@ -41,7 +43,9 @@ def commonest(metric: str, *matchers: str, by: str) -> str:
 
 def growth(gauge: str, *matchers: str, by: str) -> str:
     """The growth per second. ``rate`` would show a huge spike when a group's offsets are reset."""
-    return _sum(f"clamp_min(deriv({of(gauge, *matchers)}[$__rate_interval]), 0)", by)
+    samples = f"{of(gauge, *matchers)}[$__rate_interval]"
+    has_jumped = f"max_over_time({samples}) - min_over_time({samples}) > {JUMP_OFFSETS}"
+    return _sum(f"clamp_min(deriv({samples}), 0) unless {has_jumped}", by)
 
 
 def quantile(share: float, histogram: str, *matchers: str, by: str = "") -> str:

@@ -126,6 +126,17 @@ class UnmovedOffsets:
     indexes: list[int] = field(Array(Int32), "0+")
     offsets: list[int] = field(Array(Int64), "0+")
     owners: list[PartitionOwner] = field(Array(PartitionOwner), "0+", tag=0)
+    waiting: list[int] = field(Array(Int32), "0+", tag=1)
+    """Those of the partitions whose member has moved the offset of another meanwhile."""
+
+
+@struct
+class ReadRate:
+    """How fast a running group's offsets in a topic have advanced lately."""
+
+    group_id: str = field(String, "0+")
+    topic: str = field(String, "0+")
+    offsets_per_s: float = field(Float64, "0+")
 
 
 @struct
@@ -144,3 +155,4 @@ class ClientReport:
     """How many groups with members there was no room for."""
     uncommitted: list[UncommittedTopic] = field(Array(UncommittedTopic), "0+", tag=0)
     load: NodeLoad = field(NodeLoad, "0+", tag=1)
+    read_rates: list[ReadRate] = field(Array(ReadRate), "0+", tag=2)

@@ -61,7 +61,22 @@ async def offset_of_max_timestamp(partition: Partition) -> tuple[int, int] | Non
     log = partition.log
     is_all_seen = partition.high_watermark >= log.end_offset
     latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else partition.high_timestamp, NO_TIMESTAMP)
-    return None if latest == NO_TIMESTAMP else await offset_for_timestamp(partition, latest)
+    if latest == NO_TIMESTAMP:
+        return None
+    return await offset_for_timestamp(partition, latest) or await _latest_before(partition, latest)
+
+
+async def _latest_before(partition: Partition, too_late: int) -> tuple[int, int] | None:
+    """Bisect the time, in at most 64 lookups: a segment's largest timestamp may be that of a deleted record."""
+    best = await offset_for_timestamp(partition, 0)
+    while best is not None and best[0] + 1 < too_late:
+        middle = (best[0] + too_late) // 2
+        if found := await offset_for_timestamp(partition, middle):
+            best = found
+        else:
+            too_late = middle
+
+    return best
 
 
 def end_offset_for_epoch(partition: ReadablePartition, epoch: int) -> tuple[int, int] | None:

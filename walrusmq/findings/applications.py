@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, Remark, warning
 from walrusmq.findings.load import overloaded_nodes
+from walrusmq.findings.trends import Heading, Trend, read_rates
 from walrusmq.findings.wording import command, duration_text, roughly
 from walrusmq.protocol.messages.clients import ClientReport
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
@@ -46,6 +47,9 @@ class Lag(NamedTuple):
     """Whether the group has members, and none of them subscribes to the topic."""
     unknown_partitions: int = 0
     """How many partitions have records, but no committed offset."""
+    trend: Trend | None = None
+    waiting: tuple[int, ...] = ()
+    """The partitions that rest while their consumer works on others."""
 
 
 class OpenTransaction(NamedTuple):
@@ -102,12 +106,14 @@ def one_record_producers(reports: Sequence[ClientReport], topic: str | None = No
 
 def flapping_groups(reports: Sequence[ClientReport]) -> list[Finding]:
     """Report the groups whose members keep coming and going."""
+    moving = {group for group, _ in read_rates(reports)}
     return [
         warning(
             f"group {group.group_id} rebalances all the time: a member came and went {group.rounds:,} times in "
             f"{duration_text(group.during_ms / 1000)}. Last, {group.cause}",
             "a consumer may crash and restart, or take too long between polls: read its log. "
-            f"{command('groups describe', group.group_id)} shows the causes. {_skip_advice(group.group_id)}",
+            f"{command('groups describe', group.group_id)} shows the causes"
+            + ("" if group.group_id in moving else f". {_skip_advice(group.group_id)}"),
         )
         for report in reports
         for group in report.flapping_groups
@@ -167,11 +173,27 @@ def behind(lag: Lag, *, has_overload: bool = False) -> Finding:
         advice = f"start them. If the group is no longer needed, run {command('groups delete', lag.group)}"
         return warning(f"{what}. None of its consumers is running", advice)
 
+    if lag.trend is not None:
+        what += f". It is {lag.trend.describe()}"
+    if lag.waiting:
+        names = some_of([f"{lag.topic}-{index}" for index in lag.waiting[:MAX_NAMED]], len(lag.waiting))
+        what += f". Records wait in {names} while their consumer works on other partitions"
+
     if has_overload:
         return warning(what, "deal with the overloaded node first: records may already be old when they are stored")
 
-    advice = f"{command('groups describe', lag.group)} shows whether its offsets move. If they do, it may need more "
-    return warning(what, f"{advice}consumers. {_skip_advice(lag.group)}")
+    return warning(what, _pace_advice(lag))
+
+
+def _pace_advice(lag: Lag) -> str:
+    describe = command("groups describe", lag.group)
+    if lag.trend is None:
+        return f"{describe} shows whether its offsets move. If they do, it may need more consumers"
+    if lag.trend.heading is Heading.CATCHING_UP:
+        return f"let it work. {describe} shows its progress"
+    if lag.waiting:
+        return f"read its log, in case it has paused those. If not, it may need more consumers: see {describe}"
+    return f"it may need more consumers, or faster ones. {describe} shows who reads each partition"
 
 
 def groups_without_commits(reports: Sequence[ClientReport], lags: Sequence[Lag]) -> list[Finding]:

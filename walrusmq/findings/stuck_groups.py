@@ -1,4 +1,4 @@
-"""Decides when a group is stuck: a record has waited for all the time that the group's offset hasn't moved.
+"""Decides when a group is stuck: a record has waited for all the time that its consumer has moved no offset.
 
 Coordinators report the unmoved offsets. The page, ``doctor`` and ``groups describe`` each look up what waits there.
 """
@@ -19,6 +19,8 @@ class Suspect(NamedTuple):
     where: TopicPartition
     offset: int
     since_ms: int
+    is_member_moving: bool = False
+    """Many clients work off all that they have fetched from one partition, while the others rest."""
 
     @property
     def group(self) -> str:
@@ -36,7 +38,11 @@ class Backlog(NamedTuple):
 
     @property
     def is_stuck(self) -> bool:
-        return self.first_ms < self.suspect.since_ms
+        return self.first_ms < self.suspect.since_ms and not self.suspect.is_member_moving
+
+    @property
+    def is_waiting(self) -> bool:
+        return self.first_ms < self.suspect.since_ms and self.suspect.is_member_moving
 
     @property
     def is_growing(self) -> bool:
@@ -58,8 +64,10 @@ def list_suspects(reports: Iterable[ClientReport]) -> Iterator[Suspect]:
     """Each unmoved offset in the coordinators' reports."""
     for report in reports:
         for unmoved in report.unmoved:
+            waiting = set(unmoved.waiting)
             for index, offset in zip(unmoved.indexes, unmoved.offsets, strict=True):
-                yield Suspect(unmoved, TopicPartition(unmoved.topic, index), offset, report.unmoved_since_ms)
+                where = TopicPartition(unmoved.topic, index)
+                yield Suspect(unmoved, where, offset, report.unmoved_since_ms, is_member_moving=index in waiting)
 
 
 def find_stuck_groups(backlogs: Iterable[Backlog]) -> Iterator[StuckGroup]:

@@ -38,7 +38,7 @@ export class Card {
   draw() {
     const { topic, strips } = this
     fill(this.numbers, spark(topic.records.series(true)), number(topic.records.hasRate ? short(topic.records.rate()) : "–", "records/s"),
-      number(short(topic.entries), "offsets"), number(size(topic.stored), "stored"))
+      number(short(topic.entries), "offsets"), number(size(topic.stored), "in one copy"))
     const shown = Math.min(topic.chains.length, this.limit)
     while (strips.length > shown) strips.pop().row.remove()  // it was created again, with fewer partitions
     while (strips.length < shown) {

@@ -178,7 +178,7 @@ function takeFacts(facts) {
   for (const [name, group] of Object.entries(facts.groups)) {
     if (group === null) cluster.groups.delete(name)
     else cluster.groups.set(name, Object.assign(cluster.groups.get(name) ?? { lag: new History(), tint: `g${groupsSeen++ % TINTS}` }, group,
-      { committed: new Map(Object.entries(group.committed)) }))
+      { heading: group.heading, trends: group.trends ?? [], committed: new Map(Object.entries(group.committed)) }))
   }
   cluster.readers = new Map()
   for (const [name, group] of cluster.groups) {

@@ -4,7 +4,7 @@ import { cluster, inFlight, isQueue, lagAt, lagOf, totalLag } from "/cluster.js"
 import { commandsAbout } from "/commands.js"
 import { ask } from "/connection.js"
 import { duration, exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
-import { LagChart } from "/groups.js"
+import { headingTag, LagChart } from "/groups.js"
 import { topicLink, url } from "/routes.js"
 import { bar, Table } from "/table.js"
 
@@ -60,6 +60,7 @@ export class Group {
   described = null
   askedMs = -Infinity
   summary = quiet()
+  trends = make("p", { className: "note" })
   chart = new LagChart()
   note = make("p", { className: "warn note" })
   missing = make("p", { className: "empty" }, "There is no such group at the moment, or you may not see it. A group is missing while it has no coordinator.")
@@ -69,7 +70,7 @@ export class Group {
 
   constructor(name) {
     this.name = this.title = name
-    this.element = make("div", {}, section("group", isolated(name), [this.summary], this.missing, this.chart.element), this.parts)
+    this.element = make("div", {}, section("group", isolated(name), [this.summary], this.missing, this.trends, this.chart.element), this.parts)
   }
 
   /** The columns depend on the kind of group. */
@@ -93,7 +94,9 @@ export class Group {
     this.missing.hidden = Boolean(group)
     this.parts.hidden = !group
     this.chart.draw(group ? [this.name] : [])
-    fill(this.summary, group ? summaryOf(group, this.#partitionsOf(group, [])) : "")
+    fill(this.summary, group ? summaryOf(group, this.#partitionsOf(group, [])) : "", ...headingTag(group ?? {}))
+    fill(this.trends, group?.trends.join(" ") ?? "")
+    this.trends.hidden = !group?.trends.length
     if (!group) return
     if (this.isShared !== isQueue(group)) this.#build(isQueue(group))
     if (performance.now() - this.askedMs > DESCRIBE_MS) this.#describe()

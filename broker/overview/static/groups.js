@@ -16,8 +16,17 @@ function topicLinks(names) {
   return [...names.toSorted().slice(0, TOPICS_NAMED).flatMap((name, at) => [at ? ", " : "", topicLink(name)]), more > 0 ? quiet(` and ${more} more`) : ""]
 }
 
+const HEADINGS = { catching_up: ["catching up", ""], steady: ["keeping pace", ""], falling_behind: ["falling behind", "warn"], stuck: ["stuck", "bad"] }
+
+/** Where the lag of a group that is behind is heading. */
+export function headingTag({ heading, trends }) {
+  if (!heading) return []
+  const [label, className] = HEADINGS[heading]
+  return [" ", make("span", { className: `tag ${className}`, title: trends.join(" ") }, label)]
+}
+
 const groupTable = options => new Table([
-  { head: "group", sort: "name", by: ({ name }) => name, cell: ({ name }) => groupLink(name) },
+  { head: "group", sort: "name", by: ({ name }) => name, cell: ({ name, group }) => [groupLink(name), ...headingTag(group)] },
   { head: "reads", kind: "names wide", cell: ({ group }) => topicLinks(topicsOf(group)) },
   { head: "state", kind: "wide", cell: ({ group }) => group.state },
   { head: "protocol", kind: "wide", cell: ({ group }) => isQueue(group) ? "share (a queue)" : group.protocol },

@@ -57,7 +57,7 @@ function summary() {
   const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
   const extent = plural(live, "node") + (partitions ? `, ${plural(partitions, "partition")}` : "")
   if (!findings.length) return ["good", `All is well: ${extent}.`]
-  return ["warn", `Serving clients, with ${plural(findings.length, "warning")}: ${extent}.`]
+  return ["warn", `Serving clients: ${extent}. See ${plural(findings.length, "warning")} below.`]
 }
 
 export function drawHealth() {
@@ -70,7 +70,7 @@ export function drawHealth() {
   const records = sum([...topics.values()].map(topic => topic.records.rate()))
   const known = text => cluster.received.hasRate ? text : "–"
   const totals = { "records/s": known(short(records)), received: known(`${size(cluster.received.rate())}/s`), sent: known(`${size(cluster.sent.rate())}/s`),
-    stored: size(sum([...topics.values()].map(topic => topic.stored))) }
+    "stored, one copy": size(sum([...topics.values()].map(topic => topic.stored))) }
   const inStore = holdings().get(STORE)
   if (inStore.bytes) totals["in the object store"] = size(inStore.bytes)
   if (cluster.unstored) totals["oldest unstored record"] = cluster.unstored

@@ -69,6 +69,7 @@ export class Strip {
       const [id, holder, , , bytes, holders] = segment, block = this.#block(id, holder)
       this.#drawCopies(block, copiesOf(chain, segment, repairs), shortage(chain, holders, bytes))
       block.classList.remove("open", "unused")
+      block.style.flexGrow = this.topic.fullness(segment)  // or a partition that has just rolled over would look empty
       block.classList.toggle("short", this.topic.fullness(segment) < .5)
     }
     const last = this.#block(open[0], open[1])

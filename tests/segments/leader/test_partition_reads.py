@@ -272,6 +272,10 @@ async def test_a_timestamp_lookup_finds_the_first_record_at_or_after_it(tmp_path
     assert await offset_of_max_timestamp(partition) == (NOW_MS + 12, flat.index(12))
     move_log_start(partition, 2)
     assert await offset_for_timestamp(partition, NOW_MS) == (NOW_MS + 3, 2)
+
+    append(partition, *"abcde", timestamps=[NOW_MS + t for t in (99, 20, 98, 97, 98)])
+    move_log_start(partition, len(flat) + 1)
+    assert await offset_of_max_timestamp(partition) == (NOW_MS + 98, len(flat) + 2)
     await store.stop()
 
 

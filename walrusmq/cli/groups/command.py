@@ -24,10 +24,10 @@ from walrusmq.cli.groups.lags import (
     offsets_of_groups,
     topics_of,
 )
+from walrusmq.cli.groups.outlook import Outlook
 from walrusmq.cli.groups.reset import offsets_of, reset
 from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
 from walrusmq.cli.groups.skip import skip
-from walrusmq.cli.groups.stuck_partitions import long_stuck, show_long_stuck
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.client.errors import BrokerError, ClientError
@@ -144,7 +144,9 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         ages = await lag_seconds(admin, lag.next_offsets, lag.lags)
 
         rebalances = await admin.list_rebalances(name)
-        stuck = await long_stuck(admin, group, ages)
+        outlook = Outlook(name)
+        if running:
+            await outlook.find(admin, lag, ages)
 
     listed = sorted({*offsets, *readers, *lag.lags})
     partitions = [
@@ -157,7 +159,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
             "lag_seconds": ages.get(where),
             "member": readers[where].member_id if where in readers else None,
             "host": readers[where].host if where in readers else None,
-            "stuck": where in stuck,
+            "stuck": where in outlook.stuck,
         }
         for where in listed
     ]
@@ -172,6 +174,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         "lag_seconds": None if lag.total is None else oldest(ages, lag.counted),
         "unknown_partitions": lag.unknown_partitions,
         "dropped_topics": lag.dropped_topics,
+        **outlook.as_json(),
         "partitions": partitions,
         "rebalances": rebalances_as_json(rebalances),
     }
@@ -191,7 +194,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
 
     explain_lag(name, lag, offsets)
-    show_long_stuck(name, stuck)
+    outlook.show()
     show_rebalances(rebalances)
 
 

@@ -16,7 +16,14 @@ from walrusmq.cli.groups.lags import (
     topics_of,
 )
 from walrusmq.cli.groups.share_groups import SHARE
-from walrusmq.cli.groups.watch import find_group, report_return, wait_option, warn_of_libraries, warn_of_missing_offsets
+from walrusmq.cli.groups.watch import (
+    find_group,
+    report_return,
+    wait_option,
+    warn_if_given,
+    warn_of_libraries,
+    warn_of_missing_offsets,
+)
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, tell
@@ -107,6 +114,8 @@ async def reset(
 
     if (to is None) == (by is None):
         raise click.UsageError("give either --to or --by")
+    if not live:
+        warn_if_given("wait_s", "--wait has no effect without --live.")
 
     async with Admin(bootstrap) as admin:
         group = await _describe_group(admin, name)
@@ -120,6 +129,9 @@ async def reset(
         after = await _targets(admin, chosen, before, to=to, by=by)
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
+
+        if live and is_shared:
+            tell("--live has no effect on a share group: its members must be stopped.", err=True)
 
         is_live = live and not is_shared
         if is_live:

@@ -22,6 +22,7 @@ from walrusmq.cli.groups.watch import (
     progress_of,
     undone_text,
     wait_option,
+    warn_if_given,
     warn_of_missing_offsets,
     watch,
 )
@@ -102,6 +103,11 @@ async def skip(
     topic whose name ends with .good. The consumers may keep running.
     """
     from walrusmq.client import Admin, Consumer
+
+    if offset is None:
+        warn_if_given("dead_letter", "--dead-letter has no effect without --offset.")
+    else:
+        warn_if_given("most", "--max has no effect with --offset.")
 
     registry = await needed_registry(bootstrap) if has_registry_options() else None
     consumer = Consumer(bootstrap, isolation_level="read_uncommitted" if uncommitted else "read_committed")

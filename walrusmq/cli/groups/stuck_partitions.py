@@ -3,31 +3,22 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.cli.groups.lags import topics_of
 from walrusmq.cli.groups.watch import Progress, watch
-from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, listed, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
-from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.findings import wording
-from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.clients import UNMOVED_MS
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin, Record, TopicPartition
-    from walrusmq.client.admin.admin import GroupDescription
 
 OBSERVE_S = 7
 """Longer than the five seconds between the automatic commits of most clients."""
 MAX_CELL_CHARACTERS = 200
-CANNOT_TELL = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-"""Only WalrusMQ knows how long an offset hasn't moved, and tells only those who may describe the cluster."""
 
 
 class Unread(NamedTuple):
@@ -78,42 +69,6 @@ async def find_stuck(
     tell(f"Watching group {name} for {observe_s} s, to see where it doesn't move.", err=True)
     after = await watch(admin, name, until=lambda progress: not unmoved(progress), wait_s=observe_s)
     return unmoved(after or before)
-
-
-async def long_stuck(
-    admin: Admin, group: GroupDescription | None, ages_s: Mapping[TopicPartition, int]
-) -> set[TopicPartition]:
-    """The partitions whose first unread record has waited for as long as the coordinator has seen no progress."""
-    from walrusmq.client.admin.activity import ask_about_clients, serving_nodes
-    from walrusmq.findings.stuck_groups import Backlog, list_suspects
-    from walrusmq.protocol.messages.clients import ClientQuery
-
-    if group is None or not group.members or max(ages_s.values(), default=0) < UNMOVED_MS / 1000:
-        return set()  # no need to ask the nodes
-
-    now_ms = int(time.time() * 1000)
-
-    try:
-        nodes = await serving_nodes(admin)  # a gateway hides which is the coordinator
-        reports = [await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True)) for node in nodes]
-    except ClientError as error:
-        if not (isinstance(error, BrokerError) and error.code in CANNOT_TELL):
-            tell(f"Stuck partitions aren't marked: {explained(error)}", err=True)
-        return set()
-
-    backlogs = [
-        Backlog(suspect, first_ms=now_ms - 1000 * ages_s[suspect.where])
-        for suspect in list_suspects(reports)
-        if suspect.group == group.group and ages_s.get(suspect.where)
-    ]
-    return {backlog.suspect.where for backlog in backlogs if backlog.is_stuck}
-
-
-def show_long_stuck(name: str, stuck: set[TopicPartition]) -> None:
-    """Name the stuck partitions. That goes to stderr, since scripts read the partitions' table."""
-    if stuck:
-        advice = f"{wording.command('groups skip', name)} shows the next records"
-        tell(f"Stuck for a minute or more: {listed(stuck)}. {advice}.", err=True)
 
 
 async def records_as_json(decoder: DecodingLine, records: Sequence[Record]) -> list[dict[str, Any]]:

@@ -52,6 +52,12 @@ def wait_option(default_s: int, meaning: str) -> Callable[[Callable[..., Any]], 
     )
 
 
+def warn_if_given(parameter: str, message: str) -> None:
+    """Warn of an option that has a default, if the user has typed it."""
+    if click.get_current_context().get_parameter_source(parameter) is click.core.ParameterSource.COMMANDLINE:
+        tell(message, err=True)
+
+
 async def find_group(admin: Admin, name: str) -> GroupDescription | None:
     """Describe a group, if it exists. This asks only its coordinator, so it works while other nodes are down."""
     try:

@@ -1,0 +1,96 @@
+"""Where a lag is heading: the rules, and their evidence from a real node."""
+
+from __future__ import annotations
+
+import pytest
+from support.nodes.doctor import complaints
+from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.timing.clocks import pausable
+from support.wire.group_members import commit, make_coordinator, stable_member, subscription
+
+from walrusmq import Admin, TopicPartition
+from walrusmq.broker.groups.read_meter import ReadMeter
+from walrusmq.cli.groups.lags import GroupLag
+from walrusmq.cli.groups.outlook import Outlook
+from walrusmq.client import Producer
+from walrusmq.findings.applications import Lag, behind
+from walrusmq.findings.trends import Trend, worst_heading
+from walrusmq.protocol.records.batch import Record, encode_batch
+
+START_MS = 10**12
+
+
+@pytest.mark.parametrize(
+    ("read_per_s", "heading", "words", "advice"),
+    [
+        (106, "catching_up", "about 100 seconds left: it reads 106 records a second, and 100 arrive", "let it work"),
+        (105, "steady", "only keeping pace", "more consumers"),
+        (95, "steady", "only keeping pace", "more consumers"),
+        (0.5, "falling_behind", "falling behind: it reads 0.5 records", "more consumers"),
+    ],
+)
+def test_a_moving_group_gets_its_rates_and_is_never_advised_to_skip(read_per_s, heading, words, advice):
+    trend = Trend(600, read_per_s, 100)
+    finding = behind(Lag("g", "t", 1, 600, 90, trend=trend))
+
+    assert words in finding.what
+    assert advice in finding.advice
+    assert "skip" not in finding.advice
+    assert worst_heading([Trend(1, 1, 0), trend], is_stuck=False) == heading
+    assert worst_heading([trend], is_stuck=True) == "stuck"
+
+
+def test_the_rate_follows_the_recent_commits_of_all_partitions():
+    meter = ReadMeter()
+    rates = []
+    for second in range(0, 105, 5):
+        for _ in range(2):
+            meter.count(250 if second <= 50 else 25, START_MS + 1000 * second)
+        rates.append(meter.per_s(START_MS + 1000 * second + 4000))
+
+    assert rates[:11] == [None, *[100] * 10]
+    assert rates[-1] == 10
+    assert meter.per_s(START_MS + 155_000) == 5
+    assert meter.per_s(START_MS + 160_001) is None
+
+
+@pytest.mark.parametrize(("advance", "after_ms"), [(-1, 10_000), (2**31, 10_000), (1, 70_000)])
+def test_a_reset_a_gap_and_a_long_rest_begin_the_measurement_anew(advance, after_ms):
+    meter = ReadMeter()
+    for offsets, at_ms in ((1, 0), (999, 5000), (advance, after_ms), (50, after_ms + 5000)):
+        meter.count(offsets, START_MS + at_ms)
+
+    assert meter.per_s(START_MS + after_ms + 5000) == 10
+
+
+async def test_a_partition_is_not_stuck_while_its_member_works_on_another(tmp_path, monkeypatch):
+    pause = pausable(monkeypatch)
+    busy, resting = TopicPartition("t", 0), TopicPartition("t", 1)
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+
+        async def write(count):
+            records = [Record(offset, node.clock.now_ms(), None, b"") for offset in range(count)]
+            await wire.ask(produce("t", encode_batch(records)), 9)
+
+        await make_coordinator(wire)
+        await create_topic(wire, "t", 2)
+        await write(1000)
+        async with Admin(node.bootstrap_servers) as admin, Producer(node.bootstrap_servers) as producer:
+            await producer.send("t", b"", partition=1)
+            await admin.reset_group("g", {busy: 0, resting: 0})
+
+        member = await stable_member(wire, "g", session_timeout_ms=600_000, metadata=subscription("t"))
+        identity = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
+        for pause_s, offset in ((70, 1), (10, 500)):
+            pause(pause_s)
+            assert await commit(wire, "g", offset, **identity) == 0
+        await write(60)
+
+        (finding,) = [finding for finding in await complaints(node) if finding.what.startswith("group g")]
+        outlook = Outlook("g")
+        async with Admin(node.bootstrap_servers) as admin:
+            await outlook.find(admin, GroupLag({busy: 560, resting: 1}, {}), {busy: 80, resting: 80})
+
+    assert "It is catching up" in finding.what
+    assert "and 2 arrive. Records wait in t-1 while" in finding.what
+    assert (outlook.stuck, outlook.waiting, outlook.trends["t"].records) == (set(), {resting}, 561)
