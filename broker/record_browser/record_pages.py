@@ -142,6 +142,7 @@ class RecordPageRequest:
             pace.step()
             if unread := [walk for walk in walks if walk.needs_reading]:
                 if clock() >= ends_s and any(walk.place != walk.first for walk in walks):
+                    _keep_progress(walks)
                     break
                 await _read_all(unread, width)
             elif ready := [walk for walk in walks if walk.steps]:
@@ -196,6 +197,13 @@ class RecordPageRequest:
                 break
 
         return found
+
+
+def _keep_progress(walks: list[Walk]) -> None:
+    """Pass the stretches that were searched in vain, or the next page would search them again."""
+    for walk in walks:
+        while walk.steps and walk.steps[0].record is None:
+            walk.place = walk.steps.popleft().place
 
 
 async def _read_all(walks: list[Walk], width: int) -> None:

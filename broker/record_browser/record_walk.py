@@ -43,6 +43,8 @@ UNPACKED_BYTES = 4 << 20
 """The rest of a fetch is dropped once this much is decompressed. Otherwise it could expand to gigabytes."""
 MAX_STRETCH_OFFSETS = 8_192
 """The longest stretch. With small records, a longer one would take too much of a request's time."""
+SKIMMING_SCALE = 4
+"""While a search decodes less than one in this many records, stretches and fetches may be so many times as long."""
 MAX_WIDENING_OFFSETS = 10_000
 """How far a search extends a stretch to take in its first batch whole. librdkafka's batches have no more records."""
 
@@ -110,6 +112,7 @@ class Walk:
         self._reading = reading
         self._read = self.place
         self._width = 0
+        self._scale = 1
         self._fetch_bytes = FIRST_FETCH_BYTES
 
     def count(self, one: int, other: int) -> int:
@@ -157,9 +160,10 @@ class Walk:
         is_long_search = self._reading.search is not None and end != self.first
         oldest = None
         size_bytes = 0
+        decoded = 0
 
         while (at := next((after for first, after in self._gaps if first <= at < after), at)) < end:
-            if size_bytes > STRETCH_BYTES:
+            if size_bytes > STRETCH_BYTES * self._scale:
                 self._width = max(1, min(self._width // GROWTH, self.count(start, at)))
                 return
 
@@ -172,6 +176,7 @@ class Walk:
             fetched_bytes = position.buffered_bytes
             async for record in self._records(position, end):
                 oldest = oldest or record
+                decoded += 1
                 if self._reading.finds(record):
                     found.append(record)
 
@@ -185,8 +190,16 @@ class Walk:
             return
 
         self._reach(start, oldest)
-        if size_bytes * GROWTH <= STRETCH_BYTES or oldest is None:
-            self._width = min(self._width * GROWTH, MAX_STRETCH_OFFSETS) if oldest else self._width * GROWTH
+        is_skimming = self._reading.search is not None and 0 < decoded * SKIMMING_SCALE < self.count(start, end)
+        self._scale = SKIMMING_SCALE if is_skimming else 1
+
+        if oldest is None or size_bytes * GROWTH <= STRETCH_BYTES * self._scale:
+            self._width *= GROWTH
+        if is_skimming:  # go straight to a stretch that takes about one fetch
+            self._width = max(1, self.count(start, end) * STRETCH_BYTES // size_bytes)
+            self._fetch_bytes = FETCH_BYTES * SKIMMING_SCALE
+        if oldest is not None:
+            self._width = min(self._width, MAX_STRETCH_OFFSETS * self._scale)
 
     def _add(self, record: Record, place: int) -> None:
         self._reading.pace.step()
@@ -224,7 +237,7 @@ class Walk:
         cluster = self._reading.cluster
         backoff = RequestBackoff(self._reading.cluster.request_timeout_s)
         max_bytes = self._fetch_bytes
-        self._fetch_bytes = min(self._fetch_bytes * GROWTH, FETCH_BYTES)
+        self._fetch_bytes = min(self._fetch_bytes * GROWTH, FETCH_BYTES * self._scale)
 
         while True:
             problem = None

@@ -43,6 +43,7 @@ _JSON_TERM = re.compile(r"[{}\[\],:]|[^{}\[\],: \t\r\n]+")
 _INNER_SPACE = re.compile(r"(?<=[^ \t\r\n])[ \t\r\n]+(?=[^ \t\r\n])")
 _SPACE = rb"(?:[ \t\r\n]|\\[trn])"
 _NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]+")
+_CASELESS = re.compile(rb"[0-9_.-]{3,}")
 _HEX_DUMP = re.compile(r"\s*[0-9a-f]{2}( [0-9a-f]{2})+\s*", re.ASCII)
 
 
@@ -62,6 +63,8 @@ class Search:
         # What is no UTF-8 in a record may become a character together with the batch's next byte.
         certain = sorted({term for term in terms if "\ufffd" not in term}, key=len, reverse=True)
         self._terms = [_Phrase(term, [term], pause, folds=not text.isascii()) for term in certain]
+        self._caseless = max(_CASELESS.findall(_encode(text)), key=len, default=b"")
+        """This part has only one spelling, so it is the cheapest to look for."""
 
         self._binary_keys = binary_keys(text) if "key" in self._parts else []
         self._dumped = bytes.fromhex(text) if _HEX_DUMP.fullmatch(text) else b""
@@ -76,6 +79,8 @@ class Search:
             if wanted and _contains(body, wanted, self._pause):
                 return True
 
+        if not _contains(body, self._caseless, self._pause):
+            return False
         return all(term.is_in(body) for term in self._terms)
 
     def matches(self, record: Record, decode: Decode | None = None) -> bool:
@@ -175,6 +180,10 @@ def _pieces(data: bytes, piece_bytes: int, overlap_bytes: int) -> Iterable[bytes
 
 
 def _contains(data: bytes, wanted: bytes, pause: Pause) -> bool:
+    if len(data) <= PIECE_BYTES:
+        pause()
+        return wanted in data
+
     for piece in _pieces(data, PIECE_BYTES, len(wanted)):
         pause()
         if wanted in piece:

@@ -145,6 +145,13 @@ class Topic {
     return Math.max(0, ...this.chains.map(({ sealed, open }) => Math.max(...[...sealed, open].map(segment => this.fullness(segment)))))
   }
 
+  /** How many full segments a chain has fewer than the longest. Its row leaves that much room, so that all rows have one scale. */
+  shortfall(chain) {
+    const length = ({ sealed }) => sum(sealed.map(segment => this.fullness(segment)))
+    if (this.longest?.time !== cluster.time) this.longest = { time: cluster.time, length: Math.max(...this.chains.map(length)) }
+    return Math.max(0, this.longest.length - length(chain))
+  }
+
   segmentsThatAre(kind) { return sum(this.chains.map(chain => shortages(chain)[kind])) }
 
   get entries() { return sum(this.chains.map(chain => recordsFrom(chain.start, chain))) }

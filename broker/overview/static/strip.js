@@ -53,6 +53,7 @@ export class Strip {
     const chain = this.topic.chains[this.index]
     const repairs = repairsOf(this.topic.name, this.index)
     if (chain !== this.drawn || repairs.length || this.repairs.length) this.#drawChain(chain, repairs)
+    this.element.style.setProperty("--shortfall", this.topic.shortfall(chain))
     const filled = scale && this.topic.fullness(chain.open) * Math.max(1, LEAST_FILL / scale)
     const bar = this.blocks.get(chain.open[0]).firstChild
     requestAnimationFrame(() => { bar.style.width = `${filled * 100}%` })

@@ -58,7 +58,7 @@ class RecordFilter:
             if name.encode(errors="surrogateescape") not in body or (content or b"") not in body:
                 return False
 
-        if not any(trace in body for trace in self._key_traces):
+        if self._text is not None and not any(map(body.__contains__, self._key_traces)):
             return self._decoder is not None and may_name_schema(body, ["key"])
         if self._search is not None and not self._search.may_be_in(body):
             return self._decoder is not None and may_name_schema(body)
