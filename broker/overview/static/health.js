@@ -57,7 +57,7 @@ function summary() {
   const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
   const extent = plural(live, "node") + (partitions ? `, ${plural(partitions, "partition")}` : "")
   if (!findings.length) return ["good", `All is well: ${extent}.`]
-  return ["warn", `Serving clients: ${extent}. See ${plural(findings.length, "warning")} below.`]
+  return ["warn", `Serving clients (${extent}), with ${plural(findings.length, "warning")}.`]
 }
 
 export function drawHealth() {

@@ -20,7 +20,7 @@ export const topicTable = options => new Table([
   { head: "bytes/s", kind: "figure wide", cell: topic => orDash(topic.bytes.rate(), size) },
   { head: "partitions", kind: "figure wide", sort: "partitions", by: topic => topic.partitions, cell: topic => exact(topic.partitions) },
   { head: "offsets", kind: "figure wide", sort: "offsets", by: topic => topic.entries, cell: topic => orDash(topic.entries, short) },
-  { head: "one copy", kind: "figure", sort: "size", by: topic => topic.stored, cell: topic => orDash(topic.stored, size) },
+  { head: "stored, one copy", kind: "figure", sort: "size", by: topic => topic.stored, cell: topic => orDash(topic.stored, size) },
   { head: "lag", kind: "figure", sort: "lag", by: topic => topic.lag, cell: topic => topic.lag < 0 ? quiet("–") : short(topic.lag) },
 ], { key: topic => topic.name, ...options })
 
