@@ -28,6 +28,7 @@ SAMPLES = "a0 .-\t\n\x00"
 #: Their patterns are in tables, or come from the operator or the program.
 WITH_VARIABLE_PATTERNS = (
     "settings_file.py",
+    "record_search.py",
     "value_types.py",
     "principal_rules.py",
     "subscription.py",

@@ -38,10 +38,11 @@ Decode = Callable[[Record, str], bytes | None]
 
 _SCHEMA_HEADER_END = b"_schema_id"
 _PUNCTUATION = frozenset("{}[],:")
-_LIKE_JSON = re.compile(r'"\s*[:,}\]]|[{\[,:]["\s]|\s[}\]]|^\s+"|^\s+\S+,$', re.ASCII)
+_LIKE_JSON = re.compile(r'"\s*[:,}\]]|[{\[,:]["\s]|\s[}\]]|^\s+"|^\s+\S+,\Z', re.ASCII)
 _JSON_TERM = re.compile(r"[{}\[\],:]|[^{}\[\],: \t\r\n]+")
 _INNER_SPACE = re.compile(r"(?<=[^ \t\r\n])[ \t\r\n]+(?=[^ \t\r\n])")
-_SPACE = rb"(?:[ \t\r\n]|\\[trn])"
+_SPACE = rb"(?:[ \t\r\n]++|\\[trn]){%d,16}+"
+"""Without a limit, a search for "n x" would take quadratic time in a row of escaped line breaks."""
 _NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]+")
 _CASELESS = re.compile(rb"[0-9_.-]{3,}")
 _HEX_DUMP = re.compile(r"\s*[0-9a-f]{2}( [0-9a-f]{2})+\s*", re.ASCII)
@@ -149,7 +150,7 @@ def _pattern_of(terms: Sequence[str]) -> bytes:
     for at, term in enumerate(terms):
         if at:
             are_words = _PUNCTUATION.isdisjoint((terms[at - 1], term))
-            parts.append(_SPACE + (b"++" if are_words else b"*+"))
+            parts.append(_SPACE % (1 if are_words else 0))
         parts += map(_spellings, term)
 
     return b"".join(parts)
