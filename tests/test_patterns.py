@@ -25,7 +25,7 @@ MAX_CPU_S = 0.2
 #: Where the functions of ``re`` take their flags.
 FLAGS_AT = {"compile": 1, "fullmatch": 2, "match": 2, "search": 2, "findall": 2, "finditer": 2, "split": 3, "sub": 4}
 SAMPLES = "a0 .-\t\n\x00"
-#: Their patterns are in tables, or come from the operator or the program.
+#: Their patterns are in tables, come from the operator or the program, or spell out a plain text.
 WITH_VARIABLE_PATTERNS = (
     "settings_file.py",
     "record_search.py",
