@@ -195,8 +195,8 @@ class Walk:
 
         if oldest is None or size_bytes * GROWTH <= STRETCH_BYTES * self._scale:
             self._width *= GROWTH
-        if is_skimming:  # go straight to a stretch that takes about one fetch
-            self._width = max(1, self.count(start, end) * STRETCH_BYTES // size_bytes)
+        if is_skimming:  # go straight to a stretch that is safely below the limit
+            self._width = max(1, self.count(start, end) * STRETCH_BYTES * (SKIMMING_SCALE - 1) // size_bytes)
             self._fetch_bytes = FETCH_BYTES * SKIMMING_SCALE
         if oldest is not None:
             self._width = min(self._width, MAX_STRETCH_OFFSETS * self._scale)
