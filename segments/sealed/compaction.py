@@ -48,11 +48,11 @@ DEFAULT_MAX_KEYS = 1_000_000
 """How many keys one round of compaction remembers (up to 170 MB). A log with more keys takes several rounds."""
 MAX_UNSHARDED_KEYS = 80_000
 KEY_SHARDS = 61
-"""More keys are spread over so many dicts, because a dict holds the GIL while it grows, and while it is freed."""
+"""More keys are spread over so many dicts, because a dict holds the GIL while it grows."""
 MIN_RECORDS_TO_PICK = 8
 """In a batch of so many records, the second pass skips the superseded ones without reading them."""
 KEYS_PER_STEP = 256
-"""How many keys are stored between two pauses."""
+"""How many keys are stored or freed between two pauses."""
 OFFSETS_PER_STEP = 512
 """How many offsets are sorted between two pauses."""
 
@@ -199,8 +199,16 @@ class NewestOffsets:
         self._offsets = _sort_offsets(offsets, self.end_offset - self.start_offset, pause)
 
     def release_some(self) -> bool:
-        """Free some of the keys, and return whether any are left. No query may follow."""
-        self._shards.pop()
+        """Free some of the keys, and return whether any are left. No query may follow.
+
+        Freeing a million at once would hold the event loop.
+        """
+        shard = self._shards[-1]
+        for _ in range(min(len(shard), KEYS_PER_STEP)):
+            shard.popitem()
+
+        if not shard:
+            self._shards.pop()
         return bool(self._shards)
 
     def knows_all_of(self, header: BatchHeader) -> bool:

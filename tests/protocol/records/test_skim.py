@@ -159,6 +159,29 @@ def test_forms_are_used_wherever_enough_records_are_left(count, runs, by_forms):
     assert by_forms == runs
 
 
+@pytest.mark.parametrize("headers", [(), (("x", None),) * MAX_SKIMMED_HEADERS])
+def test_forms_and_picks_fit_lengths_on_both_sides_of_a_byte(headers, by_forms):
+    header, records = a_long_batch(64, odd=[Record(size, 1000, b"x", b"x" * size, headers) for size in range(64)])
+    assert skimming._skim_run(records, 0, range(64), set(), None) == (len(records), 0)
+    assert is_skimmed_as_walked(header, records)
+    assert by_forms[-1] == 64
+    assert pick_records(records, range(64), no_pause) == records
+
+
+@pytest.mark.parametrize("damage", [b"\4\2h\2v", b"\2\4h\2v", b"\2\2h\4v"])
+def test_each_size_in_the_headers_must_match_their_form(damage):
+    header, records = a_long_batch(24, headers=(("h", b"v"),))
+    assert skim(records, header, no_pause)
+    assert skim(records[: -len(damage)] + damage, header, no_pause) is None
+
+
+def test_only_a_batch_with_a_record_for_each_offset_is_skimmed():
+    header, records = a_long_batch(1)
+    assert skim(records, header, no_pause)
+    assert skim(records, header._replace(last_offset_delta=1), no_pause) is None
+    assert skim(b"", header._replace(record_count=0, last_offset_delta=-1), no_pause) is None
+
+
 def test_a_long_batch_has_pauses():
     header, records = a_long_batch(64 + 3 * 256)
     pauses = []

@@ -108,7 +108,10 @@ def test_a_wrong_sum_costs_only_the_batches_around_it():
 
 
 def test_large_batches_get_no_sums_and_are_left_to_the_scan():
-    log = Log([SMALL_BATCH_BYTES] * 4)
+    largest = 2 * SMALL_BATCH_BYTES - 100 - len(Log([SMALL_BATCH_BYTES - 100]).data)
+    assert Log([largest] * 4).checked() == 0
+
+    log = Log([largest + 1] * 4)
     assert not any(log.index.sums)
     assert not list(log.follow())
 

@@ -357,6 +357,11 @@ def test_many_keys_are_counted_once_and_freed_in_steps(count: int, steps: int, m
     assert len(list(iter(newest.release_some, False))) == steps - 1
 
 
+def test_one_step_frees_a_limited_number_of_keys() -> None:
+    newest = noted(batches_of([[(b"%d" % number, b"v") for number in range(compaction.KEYS_PER_STEP + 1)]]))
+    assert [newest.release_some(), newest.release_some()] == [True, False]
+
+
 def test_a_malformed_marker_stays_as_it_is() -> None:
     header = parse_header(encode_marker(Marker(7, 0, 0, True), 5))
     marker = bytes(pack(header, b"\x7e" * 9, Codec.NONE))
