@@ -214,7 +214,7 @@ def main(arguments: list[str]) -> int:
         default="never",
         help="WalrusMQ's setting after the first table (default never, as in Kafka)",
     )
-    parser.add_argument("--habits", action="store_true", help="measure compacted and lz4 topics, and commits, instead")
+    parser.add_argument("--habits", action="store_true", help="measure compaction, lz4 topics and commits instead")
     parser.add_argument("--write", action="store_true", help="also update docs/performance.md and the README")
     options = parser.parse_args(arguments)
     if options.runs < 1 or options.warm_up < 0 or not options.scale >= 0.001:

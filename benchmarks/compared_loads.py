@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from benchmarks.everyday import Everyday
 from benchmarks.figures import ACKS_ALL, MB, Measure
-from benchmarks.habits import commit_each, fill, send_singly
+from benchmarks.habits import commit_each, compact, fill, send_singly
 from benchmarks.one_in_flight import repeat
 from benchmarks.requests import VALUE_BYTES, produce_one, produce_to_each
 from benchmarks.target import PATIENCE_S, Target
@@ -116,6 +116,7 @@ DEFAULTS = (
 HABITS = (
     Load("bulk into a compacted topic", partial(fill, {"cleanup.policy": "compact"}, "lz4"), CPU_PER_RECORD),
     Load("bulk into an lz4 topic", partial(fill, {"compression.type": "lz4"}, "none"), CPU_PER_RECORD),
+    Load("compaction", compact, CPU_PER_RECORD),
     Load("one record at a time", send_singly, CPU_PER_RECORD),
     Load("a commit after each record", commit_each, CPU_PER_RECORD),
 )

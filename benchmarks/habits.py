@@ -1,14 +1,21 @@
-"""Loads that need more of a broker than appending batches: compacted and compressed topics, and frequent commits."""
+"""Loads that need more of a broker than appending batches: compaction, compression and frequent commits.
+
+The data is irregular: UUID keys in random order, JSON values of many sizes, and some tombstones.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import random
+import time
+import uuid
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from benchmarks.process import Meter
 from benchmarks.target import Target
@@ -17,7 +24,11 @@ from benchmarks.throughput import TIMEOUT_S, Figure
 PARTITIONS = 6
 BULK_RECORDS = 300_000
 SINGLE_RECORDS = 3000
-VALUES = [json.dumps({"id": n, "note": random.Random(n).randbytes(40).hex()}).encode() for n in range(1000)]
+RECORDS_PER_KEY = 8
+RECORDS_PER_TOMBSTONE = 50
+DISTINCT_VALUES = 5000
+#: How often a consumer looks whether the cleaner has finished. Each look costs the broker a read.
+LOOK_S = 1.0
 
 
 def fill(configs: Mapping[str, str], codec: str, target: Target, scale: float) -> Figure:
@@ -28,6 +39,36 @@ def fill(configs: Mapping[str, str], codec: str, target: Target, scale: float) -
         with _measuring(target, count) as figure:
             sender.send(count)
     return figure
+
+
+def compact(target: Target, scale: float) -> Figure:
+    """Have a topic compacted, in which nearly every batch keeps some records. This waits for the cleaner's turn."""
+    count = max(2, int(BULK_RECORDS * scale))
+    with target.topic(1, {"cleanup.policy": "compact"}) as topic:
+        sender = _Sender(target, topic, {"compression.type": "lz4", "queue.buffering.max.messages": count})
+        sender.send(count)
+
+        with _measuring(target, count) as figure:
+            entry = ConfigEntry("segment.ms", "500", incremental_operation=AlterConfigOpType.SET)
+            resource = ConfigResource("topic", topic, incremental_configs=[entry])
+            target.admin.incremental_alter_configs([resource])[resource].result(TIMEOUT_S)
+            time.sleep(LOOK_S)
+            sender.send(1)  # Kafka rolls a segment over only for a new record
+            _wait_until_compacted(target, topic)
+    return figure
+
+
+def _wait_until_compacted(target: Target, topic: str) -> None:
+    """Wait until the first record has gone. The second has the same key."""
+    settings = {"bootstrap.servers": target.bootstrap, "group.id": topic, "enable.auto.commit": False}
+    for _ in range(int(TIMEOUT_S / LOOK_S)):
+        time.sleep(LOOK_S)
+        consumer = Consumer({**settings, "queued.min.messages": 1, "max.partition.fetch.bytes": 1000})
+        with contextlib.closing(consumer):
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            if (first := consumer.poll(TIMEOUT_S)) is not None and not first.error() and first.offset():
+                return
+    raise RuntimeError("the topic wasn't compacted")
 
 
 def send_singly(target: Target, scale: float) -> Figure:
@@ -56,6 +97,27 @@ def commit_each(target: Target, scale: float) -> Figure:
     return figure
 
 
+@functools.cache
+def _values() -> list[bytes | None]:
+    """Orders with up to 50 items, most of them with only a few."""
+    chance = random.Random(0)
+
+    def order() -> bytes:
+        count = min(50, 1 + int(chance.expovariate(1 / 5)))
+        items = [{"article": chance.randbytes(6).hex(), "price": chance.randrange(100_000)} for _ in range(count)]
+        return json.dumps({"customer": chance.randrange(10**9), "items": items}).encode()
+
+    return [order() if number % RECORDS_PER_TOMBSTONE else None for number in range(1, DISTINCT_VALUES + 1)]
+
+
+@functools.cache
+def _keys(count: int) -> list[bytes]:
+    """The keys of so many records. The first is always the same."""
+    chance = random.Random(0)
+    keys = [str(uuid.UUID(bytes=chance.randbytes(16))).encode() for _ in range(1 + count // RECORDS_PER_KEY)]
+    return [keys[0], *chance.choices(keys, k=count - 1)]
+
+
 class _Sender:
     """A producer for one topic. It sends a first record at once, so that connecting isn't measured."""
 
@@ -68,8 +130,9 @@ class _Sender:
         self.send(1)
 
     def send(self, count: int) -> None:
-        for number in range(count):
-            self._producer.produce(self._topic, VALUES[number % len(VALUES)], b"customer-%d" % number)
+        values = _values()
+        for number, key in enumerate(_keys(count)):
+            self._producer.produce(self._topic, values[number % DISTINCT_VALUES], key)
         if self._producer.flush(TIMEOUT_S) or self._errors:
             raise RuntimeError(f"records were not delivered: {self._errors[:1]}")
 

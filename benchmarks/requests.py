@@ -41,9 +41,11 @@ def produce_one(topic: str, partition: int, acks: int) -> Request:
     return produce_to_each(topic, [partition], acks)
 
 
-def produce_to_each(topic: str, partitions: Iterable[int], acks: int, record_count: int = 1) -> Request:
+def produce_to_each(
+    topic: str, partitions: Iterable[int], acks: int, record_count: int = 1, value_bytes: int = VALUE_BYTES
+) -> Request:
     """A Produce request with a batch for each partition. Only the first partition's error code is checked."""
-    records = [Record(offset, int(time.time() * 1000), None, bytes(VALUE_BYTES)) for offset in range(record_count)]
+    records = [Record(offset, int(time.time() * 1000), None, bytes(value_bytes)) for offset in range(record_count)]
     data = [PartitionProduceData(index=partition, records=encode_batch(records)) for partition in partitions]
     topic_data = [TopicProduceData(name=topic, partition_data=data)]
     body = ProduceRequest(acks=acks, timeout_ms=30_000, topic_data=topic_data)

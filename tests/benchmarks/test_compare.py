@@ -78,7 +78,9 @@ def test_a_run_replaces_the_tables_of_the_page_and_the_readme_and_nothing_else(t
     write_pages(tmp_path, lines)
     for name, part in expected.items():
         old = (ROOT / name).read_text("utf-8")
-        new = old[: old.index(BEGIN)] + BEGIN + "\n" + "\n".join(part) + "\n\n" + old[old.index(END) :]
+        new = (
+            old[: old.index(BEGIN)] + BEGIN + "\n" + "\n".join(part) + "\n\n" + old[old.index(END, old.index(BEGIN)) :]
+        )
         assert (tmp_path / name).read_text("utf-8") == new
 
 
@@ -118,7 +120,7 @@ def test_the_everyday_load_gives_the_figures_of_its_rows():
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_each_habit_gives_the_figure_of_its_row():
-    with own_broker({}) as target:
+    with own_broker({"log.cleaner.backoff.ms": "100"}) as target:
         for load in HABITS:
             assert load.measure(target, 0.1)[load.keys[0]] > 0
 
