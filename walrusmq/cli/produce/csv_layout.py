@@ -20,8 +20,8 @@ _NUMBER_OR_DATE = re.compile(r"[-+]?\.?[0-9][0-9.,:/ TZ+-]*+(?:[eE][-+]?[0-9]{1,
 _ADDRESS = re.compile(r"[\w.+-]++@[\w-]++\.\S++|https?://\S++")
 _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
 _PERIOD = re.compile(r"(?:1[89]|2[01])[0-9]{2}(?:[-/][0-9]{2}){0,2}")
-_WITH_COMMA = re.compile(r"-?[0-9]++,[0-9]++")
-_WITH_POINT = re.compile(r"-?[0-9]++\.[0-9]++")
+_WITH_COMMA = re.compile(r"-?[0-9]{1,30},[0-9]{1,30}")
+_WITH_POINT = re.compile(r"-?[0-9]{1,30}\.[0-9]{1,30}")
 _QUOTED_WORDS = re.compile(r'"[^"]*+"(?: "[^"]*+")++\s*+')
 
 MAX_YEARS_APART = 10
