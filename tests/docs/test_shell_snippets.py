@@ -100,6 +100,7 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
 def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal, tmp_path: Path) -> None:
     store = tmp_path / "store"
     store.mkdir()
+    (tmp_path / "other").mkdir()
     live, rescue = free_address(), free_address()
     terminal.environment |= {"WALRUS_INTERNAL_LISTEN": "0", "WALRUS_HTTP_LISTEN": "0", "WALRUS_BOOTSTRAP": live}
     serve_live = f"walrusmq serve --listen {live} --remote-storage-url {store.as_uri()}"
@@ -112,12 +113,14 @@ def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal,
     terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
 
     recipe = snippets("docs/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
+    recipe = recipe.replace("s3://records/rescue", (tmp_path / "other").as_uri())
     serve, copy = commands(recipe.replace("SNAPSHOT_URL", snapshot.as_uri()))
     terminal.serve(serve)
     terminal.run(copy)
 
     assert terminal.run("walrusmq consume orders; walrusmq consume other") == "tea\nmilk\nlater\n"
     assert terminal.run("walrusmq consume orders --group billing") == "milk\n"
+    assert list(store.glob("*/snapshots")) == [snapshot.parent], "a later restore finds only the live cluster"
 
 
 WHOLE_NODES = ("--growth", "--merges", "--brokers", "--store")
