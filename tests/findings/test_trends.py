@@ -89,7 +89,18 @@ async def test_a_partition_is_not_stuck_while_its_member_works_on_another(tmp_pa
         (finding,) = [finding for finding in await complaints(node) if finding.what.startswith("group g")]
         outlook = Outlook("g")
         async with Admin(node.bootstrap_servers) as admin:
-            await outlook.find(admin, GroupLag({busy: 560, resting: 1}, {}), {busy: 80, resting: 80})
+            await outlook.find(admin, GroupLag({busy: 560, resting: 1}, {}), {busy: 30, resting: 80})
+
+            # From here on, the member keeps up in its other partition, as if it had paused one at a bad record.
+            assert await commit(wire, "g", 1000, **identity) == 0
+            pause(5)
+            (later,) = [finding for finding in await complaints(node) if finding.what.startswith("group g")]
+            paused = Outlook("g")
+            await paused.find(admin, GroupLag({busy: 60, resting: 1}, {}), {busy: 29, resting: 85})
+
+    assert "hasn't moved" in later.what
+    assert "groups skip" in later.advice
+    assert (paused.stuck, paused.waiting) == ({resting}, set())
 
     assert "It is catching up" in finding.what
     assert "and 2 arrive. Records wait in t-1 while" in finding.what

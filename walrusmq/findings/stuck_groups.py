@@ -1,4 +1,4 @@
-"""Decides when a group is stuck: a record has waited for all the time that its consumer has moved no offset.
+"""Decides when a group is stuck: a record has waited for a minute, and its consumer isn't busy with other backlogs.
 
 Coordinators report the unmoved offsets. The page, ``doctor`` and ``groups describe`` each look up what waits there.
 """
@@ -35,14 +35,16 @@ class Backlog(NamedTuple):
     """The first was written at this time, or earlier."""
     last_ms: int = 0
     """The last was written at this time, or later."""
+    is_behind_elsewhere: bool = False
+    """Whether the group is also behind where it moves. If it keeps up there, it has paused this partition, or hangs."""
 
     @property
     def is_stuck(self) -> bool:
-        return self.first_ms < self.suspect.since_ms and not self.suspect.is_member_moving
+        return self.first_ms < self.suspect.since_ms and not self.is_waiting
 
     @property
     def is_waiting(self) -> bool:
-        return self.first_ms < self.suspect.since_ms and self.suspect.is_member_moving
+        return self.first_ms < self.suspect.since_ms and self.suspect.is_member_moving and self.is_behind_elsewhere
 
     @property
     def is_growing(self) -> bool:

@@ -52,10 +52,14 @@ class Outlook:
         nodes = await serving_nodes(admin)  # a gateway hides which is the coordinator
         reports = [await ask_about_clients(admin, ClientQuery(node_id=node, troubles=True)) for node in nodes]
 
+        suspects = {suspect.where: suspect for suspect in list_suspects(reports) if suspect.group == self.group}
+        moving = [where for where in ages_s if where not in suspects and where.topic not in lag.dropped_topics]
+        is_behind = any(ages_s[where] >= BEHIND_S for where in moving)
+
         backlogs = [
-            Backlog(suspect, first_ms=now_ms - 1000 * ages_s[suspect.where])
-            for suspect in list_suspects(reports)
-            if suspect.group == self.group and ages_s.get(suspect.where)
+            Backlog(suspect, first_ms=now_ms - 1000 * ages_s[where], is_behind_elsewhere=is_behind)
+            for where, suspect in suspects.items()
+            if ages_s.get(where)
         ]
         self.stuck = {backlog.suspect.where for backlog in backlogs if backlog.is_stuck}
         self.waiting = {backlog.suspect.where for backlog in backlogs if backlog.is_waiting}
