@@ -77,7 +77,7 @@ class PageState:
         decode = None if self.decoder is None else self.decoder.text_of
         return self.search is None or self.search.matches(record, decode)
 
-    def may_find(self, _: BatchHeader, body: bytes) -> bool:
+    def may_find(self, _: TopicPartition, __: BatchHeader, body: bytes) -> bool:
         """Whether a record of an unpacked batch may belong on the page."""
         if self.search is None or self.search.may_be_in(body):
             return True

@@ -53,7 +53,7 @@ def some_batch(chance, first):
 
 def read(data, wanted=None):
     position = Position(TopicPartition("t", 0), b"", 0, 0)
-    position.sieve = wanted and (lambda _, body: wanted.may_be_in(body))
+    position.sieve = wanted and (lambda _, __, body: wanted.may_be_in(body))
     position.buffer_batches(memoryview(data), ())
 
     records = position.hand_out()

@@ -82,6 +82,31 @@ def test_a_time_window_includes_latecomers_and_says_where_it_gave_up(run, walrus
     assert "out of order in t-0" in said.err
 
 
+def test_latecomers_that_a_search_rules_out_still_extend_the_window(run, walrus, monkeypatch):
+    with Producer(walrus.bootstrap_servers) as producer:
+        for second, key in ((0, "first"), (9, "new"), (1, "other"), (9, "new"), (9, "new"), (2, "wanted")):
+            producer.send("t", key, key=key, timestamp_ms=(1_700_000_000 + second) * 1000)
+            producer.flush()
+
+    monkeypatch.setattr("walrusmq.cli.consume.time_window.LOOK_AHEAD_OFFSETS", 3)
+    monkeypatch.setattr("walrusmq.client.consumer.positions.MAX_RUN", 1)
+    words = ("consume", "t", "--until", "1700000005")
+
+    assert run(*words).out == "first\nother\nwanted\n"
+    assert run(*words, "--key", "wanted").out == "wanted\n"
+
+
+def test_a_search_in_plain_records_does_not_connect_to_the_registry(run, walrus, monkeypatch):
+    async def connect(*_):
+        raise AssertionError("the search has connected to the registry")
+
+    monkeypatch.setattr("walrusmq.cli.connecting.registries._connect_to_own_registry", connect)
+    assert walrus.schema_registry_url
+    walrus.send("t", "a", key="k")
+
+    assert run("consume", "t", "--key", "k") == ("a\n", "")
+
+
 def test_an_option_without_effect_is_named(run, walrus):
     walrus.send("t", "a")
     walrus.create_topic("wide", partitions=2)

@@ -106,6 +106,12 @@ def _security(urls: str) -> dict[str, Any]:
     return found
 
 
+async def announces_registry(bootstrap: Servers) -> bool:
+    """Whether a node names a registry. This doesn't try its port, which takes seconds behind a firewall."""
+    _, urls = await _find_announced_urls(bootstrap)
+    return bool(urls)
+
+
 async def own_registry(bootstrap: Servers) -> SchemaRegistry | None:
     """Find the cluster's own registry, and connect with the brokers' credentials and TLS.
 

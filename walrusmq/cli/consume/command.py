@@ -569,9 +569,9 @@ class ConsumeRun:
             await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
 
-    def _needs_decoding(self, wanted: RecordFilter, header: BatchHeader, body: bytes) -> bool:
+    def _needs_decoding(self, wanted: RecordFilter, where: TopicPartition, header: BatchHeader, body: bytes) -> bool:
         """A batch that reaches beyond --until is looked through for latecomers."""
-        is_beyond = self._window is not None and header.max_timestamp >= self._window.until_ms
+        is_beyond = self._window is not None and self._window.is_beyond(where, header.last_offset)
         return is_beyond or wanted.may_be_in(body)
 
     async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:

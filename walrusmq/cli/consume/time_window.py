@@ -34,10 +34,13 @@ class TimeWindow:
 
     def follow(self, where: TopicPartition, records: Sequence[Record], position: int) -> None:
         """Move the stop on if the records that were read up to ``position`` include a latecomer."""
-        first_too_new = self._first_too_new[where]
-        if any(record.offset > first_too_new and record.timestamp < self.until_ms for record in records):
+        if any(self.is_beyond(where, record.offset) and record.timestamp < self.until_ms for record in records):
             self._disordered.add(where)
             self.stops[where] = min(self._ends[where], position + LOOK_AHEAD_OFFSETS)
+
+    def is_beyond(self, where: TopicPartition, offset: int) -> bool:
+        """Whether a record at this offset is a latecomer, unless it is too new."""
+        return offset > self._first_too_new[where]
 
     def pick(self, records: Sequence[Record]) -> list[Record]:
         """The records within the time. One without a timestamp can only be judged by its place."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.cli.connecting.registries import needed_registry, own_registry, schema_errors
+from walrusmq.cli.connecting.registries import announces_registry, needed_registry, own_registry, schema_errors
 from walrusmq.cli.consume.record_lines import Line, escape_json, json_line
 from walrusmq.cli.parsing.commands import Failed, tell
 from walrusmq.client.network.servers import Servers
@@ -44,10 +44,9 @@ class DecodingLine:
         from walrusmq.client import ClientError
 
         try:
-            self._registry = self._registry or await own_registry(self._bootstrap)
+            return self._registry is not None or await announces_registry(self._bootstrap)
         except (ClientError, Failed):
             return True  # it is tried again, and reported, if a record names a schema
-        return self._registry is not None
 
     async def prepare(self, records: Sequence[Record]) -> None:
         """Fetch the records' schemas. A failure raises Failed only if the user asked for decoding."""

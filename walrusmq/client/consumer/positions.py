@@ -43,7 +43,7 @@ _PLACE = Struct(">qi")
 _LAST_DELTA = Struct(">i")
 LAST_DELTA_AT = 23
 
-Sieve = Callable[[BatchHeader, bytes], bool]
+Sieve = Callable[[TopicPartition, BatchHeader, bytes], bool]
 """Says whether an unpacked batch may hold a record that a search wants."""
 
 
@@ -453,7 +453,7 @@ class Position:
                 self._header = header
                 self._open_bytes = len(body)
                 self.unpacked_bytes = self.unpacked_bytes + len(body)
-                is_ruled_out = self.sieve is not None and not self.sieve(header, body)
+                is_ruled_out = self.sieve is not None and not self.sieve(self.where, header, body)
                 if is_ruled_out and not self._takes_sample():
                     self._open_bytes = 0
                     self._after = max(start, header.last_offset + 1)
