@@ -14,7 +14,7 @@ def roughly(seconds: float) -> str:
     for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
         if seconds >= 2 * unit_s:
             return f"{seconds // unit_s:.0f} {unit}"
-    return f"{seconds:.0f} seconds"
+    return "1 second" if round(seconds) == 1 else f"{seconds:.0f} seconds"
 
 
 def duration_text(seconds: float) -> str:

@@ -504,7 +504,9 @@ class Partitions:
         return ends
 
     def _report(self, where: TopicPartition, first: int, end: int, segment: Segment, why: str) -> None:
-        if (where, segment.number) not in self._reported:
+        if self.window is not None and self.window.is_beyond(where, first):
+            tell(f"Offsets {first} to {end - 1} of {where} weren't searched for late records: {why}", err=True)
+        elif (where, segment.number) not in self._reported:
             self._reported.add((where, segment.number))
             offsets = f"offset {first}" if end == first + 1 else f"offsets {first} to {end - 1}"
             report(Failed(f"can't read {offsets} of {where}: {why}"))
