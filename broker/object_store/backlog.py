@@ -260,11 +260,11 @@ class Backlog:
         return [f"{partition.topic}-{partition.index}" for partition in behind]
 
     async def find_unrestorable(self) -> list[str]:
-        """The partitions whose open segments have acknowledged records that no snapshot names."""
+        """The partitions whose open segments have records that no snapshot names, even if not yet acknowledged."""
         return [
             f"{partition.topic}-{partition.index}"
             async for partition in self._parts.slicer.each(self._led)
-            if self._is_behind(partition, partition.high_position, self._image.store.snapshot_index)
+            if self._is_behind(partition, _written_position(partition), self._image.store.snapshot_index)
         ]
 
     def _is_behind(self, partition: Partition, position: float, log_index: float) -> bool:

@@ -142,6 +142,26 @@ async def test_a_node_without_a_majority_notes_in_the_store_what_is_missing(tmp_
     assert f"{ALARM} t-0" in caplog.text
 
 
+async def test_a_record_that_may_still_be_acknowledged_counts_as_missing(tmp_path):
+    async with stored_cluster(tmp_path, 2) as nodes:
+        await nodes.create(1, 2, retention_ms="-1")
+        find_unrestorable = nodes[1].object_store.backlog.find_unrestorable
+        partition = nodes[1].led.get("t", 0)
+        assert await find_unrestorable() == []
+
+        held = []
+        streamed = nodes[2].cluster.streamed
+        nodes[2].cluster.streamed = lambda *frame: held.append(frame)
+        put = asyncio.create_task(nodes.put(b"a"))
+        await until(lambda: held and partition.log.position)
+        missing = await find_unrestorable()
+
+        nodes[2].cluster.streamed = streamed
+        for frame in held:
+            streamed(*frame)
+        assert (await put, missing) == (0, ["t-0"])
+
+
 async def test_uploads_that_never_end_are_named_and_cost_no_commit(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(Tails, "store_soon", lambda *_: None)
     async with stored_cluster(tmp_path, 1) as nodes:
