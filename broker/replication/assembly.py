@@ -35,16 +35,17 @@ from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S, Drops
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followed_partitions import FollowedPartitions
 from walrusmq.broker.replication.followers import Followers
-from walrusmq.broker.replication.member_changes import MemberChanges
+from walrusmq.broker.replication.member_changes import CHECK_AGAIN_S, MemberChanges
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.replica_timeout import ReplicaTimeout
 from walrusmq.broker.replication.seals import Seals
-from walrusmq.broker.replication.stream import Stream
+from walrusmq.broker.replication.stream import ReplicatedSegment, Stream
 from walrusmq.broker.replication.warm_up import compile_codecs
 from walrusmq.broker.replication.watermarks import Watermarks
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchWatermarksRequest
 from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
@@ -96,6 +97,7 @@ class ReplicationServices:
 
         self._drops = Drops(parts, led, rollovers, cluster.is_connected)
         self._member_changes = MemberChanges(parts, led, rollovers, self._drops, self.rejoins)
+        self._postponed_losses = WorkQueue(self._reconsider_loss, 1, logger, "checking lost followers")
         self.streamed = self._followers.streamed
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
@@ -121,6 +123,7 @@ class ReplicationServices:
             self._has_opened.clear()
             self._parts.image.unsubscribe(self._follow)
         self.stream.stop()
+        await self._postponed_losses.stop()
         await self._drops.stop()
         await self.followed.stop()
         for part in (self.failover, self._member_changes, self._followers, self.close_handler, self._store.followed):
@@ -195,10 +198,20 @@ class ReplicationServices:
             self._member_changes.check_later()
             return
 
+        # It may have stopped without a mark. If it only reconnects, no command shows that, so the loss is kept here.
+        if not self._cluster.is_connected(node_id) and parts.lifecycle.keeps_lost_members:
+            self._postponed_losses.add_later((partition, node_id), CHECK_AGAIN_S)
+            return
+
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
             self._back_off_from(node_id)
         if not self._drops.request((partition.topic_id, partition.index)):
             self._rollovers.begin(partition, RolloverReason.REPLICA_LOST)
+
+    async def _reconsider_loss(self, loss: tuple[Partition, int]) -> None:
+        partition, node_id = loss
+        if isinstance(segment := partition.followers, ReplicatedSegment) and node_id in segment.lost:
+            self._lost(partition, node_id)
 
     def _back_off_from(self, node_id: int) -> None:
         self.rejoins.record_failure(node_id, self._parts.clock.monotonic())

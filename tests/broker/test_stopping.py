@@ -95,6 +95,26 @@ async def test_a_node_that_exits_first_stays_a_member_until_a_majority_is_back(t
         assert await nodes.read() == {0: b"a"}
 
 
+async def test_a_follower_that_vanishes_unmarked_stays_a_member_until_a_majority_is_back(tmp_path, monkeypatch):
+    async with replicated_topic(tmp_path, feature_level_max=9) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes.put(b"a")
+        leader = nodes[1]
+        replication = leader.partitions.replication()
+        partition = leader.led.get("t", 0)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(leader._majority, "counts_this_node", False)
+            patch.setattr(leader.cluster, "has_stream", lambda node_id: node_id != 3)
+            partition.followers.lose(3)
+            replication.stream.on_lost(partition, 3)
+            assert not replication._drops._requested
+            assert not leader.rollovers._running
+
+        await until(lambda: nodes.partition().open.id > 1)
+        assert await nodes.put(b"b") == 1
+
+
 @pytest.mark.slow
 async def test_a_restarted_majority_names_the_node_that_it_waits_for(tmp_path, caplog):
     async with replicated_topic(tmp_path) as nodes:
