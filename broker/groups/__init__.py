@@ -14,4 +14,5 @@ The rest has no I/O:
   ``members`` has the limits on members, and ``silent_members`` preserves session deadlines when the coordinator moves.
 - ``offsets`` has the form of committed offsets in memory and on disk. ``pending_offsets`` holds the offsets of open
   transactions. ``reset_fences`` keeps the members that a live reset has removed from undoing it.
+- ``read_meter`` measures how fast a group's commits advance.
 """

@@ -7,6 +7,7 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
   ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown``.
 - After a leader change: ``batch_forwarder`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves``
   helps to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
+  ``move_waits`` lets a request wait for the change.
 - Sealed segments: ``retention`` deletes them. ``remote_reads`` and ``pending_reads`` fetch them from other nodes, where
   ``peer_requests`` answers. ``holder_requests`` picks the node, and ``fetched_chunks`` limits the memory.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.

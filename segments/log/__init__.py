@@ -2,7 +2,7 @@
 
 - Logs: ``open_log`` appends, ``sealed_log`` reads an immutable log, and ``log_walk`` finds a batch in either.
 - Integrity: ``scanner`` verifies batches, ``verification`` applies it to reads, and ``gaps`` lists the offsets that
-  compaction has removed.
+  compaction has removed. ``running_sums`` verifies many small batches at once.
 - Indexes: ``indexes`` has them in memory, and ``index_files`` on disk.
 - Idempotence: ``producers`` tracks sequence numbers, which ``producer_snapshots`` and ``producer_files`` store.
 - Transactions: ``transactions`` tracks them, and ``abort_files`` stores the aborted ones.

@@ -292,8 +292,9 @@ async def test_a_batch_waits_from_its_first_record_and_holds_up_no_rebalance(wor
             assert 30 <= world.now_s - began < 30.1
 
 
+@pytest.mark.parametrize("way", ["close", "cancel"])
 @in_virtual_time
-async def test_a_job_whose_last_delivery_fails_just_before_a_close_comes_again(world):
+async def test_a_job_whose_last_delivery_fails_just_before_the_end_is_logged_and_comes_again(world, way):
     address = await backlog(world, 1)
     is_failing = asyncio.Event()
 
@@ -302,13 +303,16 @@ async def test_a_job_whose_last_delivery_fails_just_before_a_close_comes_again(w
             is_failing.set()
         raise ConnectionError
 
-    async with (
-        ShareConsumer(address, "t", group="g", auto_offset_reset="earliest") as consumer,
-        beside(consumer.process(handle, retry_delay_ms=0)),
-    ):
-        await is_failing.wait()
-        await asyncio.sleep(0.09)
-        await consumer._calls.finish()
+    with logged() as lines:
+        async with (
+            ShareConsumer(address, "t", group="g", auto_offset_reset="earliest") as consumer,
+            beside(consumer.process(handle, retry_delay_ms=0)),
+        ):
+            await is_failing.wait()
+            await asyncio.sleep(0.09)
+            if way == "close":
+                await consumer._calls.finish()
 
+    assert any("failed as the worker stopped" in line for line in lines)
     async with ShareConsumer(address, "t", group="g") as consumer:
         assert await consumer.getmany(timeout_ms=5000)

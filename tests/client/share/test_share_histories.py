@@ -187,7 +187,11 @@ class History:
         dead = {(int(each["__dlq.errors.partition"]), int(each["__dlq.errors.offset"])) for each in headers}
         assert not self.violations
         assert not self.jobs - self.done - dead - reported, "jobs have vanished"
-        assert not self.must_be_reported - self.done - reported, "jobs were given up in silence"
+
+        # Such a failure gives nothing up. The job gets its last delivery again, whose response may be lost.
+        found = re.findall(rf"handling {self.name}-(\d+) at offset (\d+) failed as the worker stopped", log)
+        put_back = {(int(partition), int(offset)) for partition, offset in found}
+        assert not self.must_be_reported - self.done - reported - (put_back & dead), "jobs were given up in silence"
         assert self.done
 
 

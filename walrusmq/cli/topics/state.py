@@ -101,7 +101,9 @@ def _state(partition: DescribeTopicPartitionsResponsePartition, live: set[int]) 
     unstored = [segment for segment in sealed if segment.size_bytes and not segment.is_stored]
     stored = [segment.segment_id for segment in sealed if segment.is_stored]
     live_replicas = {segment.segment_id: len(live.intersection(segment.members)) for segment in unstored}
-    live_replicas[last.segment_id] = len(in_sync) if partition.leader_id >= 0 else 0
+
+    # A leader has its open segment, even while a missing older one keeps it out of the ISR.
+    live_replicas[last.segment_id] = max(len(in_sync), 1) if partition.leader_id >= 0 else 0
 
     return {
         "current_segment": last.segment_id,

@@ -285,11 +285,16 @@ class Worker(ProcessCall):
         return not self._is_interrupted and not (self._is_stopping and lock.limit.can_put_back)
 
     async def _handle_failure(self, lock: AcquisitionLock, error: BaseException) -> None:
-        if lock.is_last:
-            await self.wait_in_case_of_stop()
+        is_excused = True  # also if the wait is cancelled
+        try:
+            if lock.is_last:
+                await self.wait_in_case_of_stop()
+            is_excused = self.is_ending
+        finally:
+            if is_excused:
+                log.warning("handling %s failed as the worker stopped: %r", lock, described(error), exc_info=error)
 
-        if self.is_ending:  # that may have caused the failure, so the job is put back
-            log.warning("handling %s failed as the worker stopped: %r", lock, described(error), exc_info=error)
+        if is_excused:  # the end may have caused the failure, so the job is put back
             return
 
         is_retried = lock.ack_type is None and not lock.is_last
