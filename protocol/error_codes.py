@@ -150,10 +150,10 @@ class ErrorCode(IntEnum):
     @property
     def is_retriable(self) -> bool:
         """Whether a client may retry."""
-        return self in _RETRIABLE
+        return self in RETRIABLE_CODES
 
 
-_RETRIABLE = frozenset(
+RETRIABLE_CODES = frozenset(
     {
         ErrorCode.CORRUPT_MESSAGE,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,

@@ -24,7 +24,7 @@ from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.servers import Servers
 from walrusmq.client.offsets.lookups import find_offsets
 from walrusmq.client.records import Record
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -108,7 +108,7 @@ class Side(Admin):
 
     async def retried(self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
         """Call ``attempt``, and retry it after retriable errors until the timeout."""
-        return await self.call(self._cluster.retry(what, attempt, [code for code in ErrorCode if code.is_retriable]))
+        return await self.call(self._cluster.retry(what, attempt, RETRIABLE_CODES))
 
     async def connect(self, where: TopicPartition) -> None:
         """Connect to a partition's leader, so that `produce` sends at once. Raises a ClientError."""

@@ -17,7 +17,7 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.offsets.counting import Span, fetch_once
 from walrusmq.client.records import Record
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 
 LOOK_BACK = 10_000
 """A record without a timestamp counts as old only if at least this many old ones follow it."""
@@ -57,8 +57,7 @@ async def _read_old(cluster: Cluster, span: Span, before_ms: int) -> tuple[int, 
     old = 0
     while span.start < span.end:
         BAR.show(f"reading the timestamps of {span.where}: {old:,}", old, None)
-        retriable = [code for code in ErrorCode if code.is_retriable]
-        position = await cluster.retry(f"reading {span.where}", partial(_fetch, cluster, span), retriable)
+        position = await cluster.retry(f"reading {span.where}", partial(_fetch, cluster, span), RETRIABLE_CODES)
 
         while records := position.hand_out():
             for record in records:

@@ -15,7 +15,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.counting import Span
 from walrusmq.client.offsets.lookups import timestamp_of
 from walrusmq.findings.wording import command
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 
 #: On a full disk, each partition may have to wait until those before it have freed some room.
@@ -103,7 +103,7 @@ async def delete_records(admin: Admin, purge: Purge) -> None:
             await ask(leader, partitions)
 
     try:
-        await cluster.retry(f"purging {purge.topic}", attempt, [code for code in ErrorCode if code.is_retriable])
+        await cluster.retry(f"purging {purge.topic}", attempt, RETRIABLE_CODES)
     except ClientError:
         if len(pending) < len(purge.starts):
             tell(f"Only some partitions of {purge.topic} were purged.", err=True)

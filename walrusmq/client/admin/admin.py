@@ -42,7 +42,7 @@ from walrusmq.client.offsets.counting import Spans
 from walrusmq.client.offsets.lookups import Moment, find_offsets, find_segments, timestamp_of
 from walrusmq.client.offsets.lookups import Segment as Segment
 from walrusmq.client.producer.transaction_requests import TransactionRequests
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -277,7 +277,7 @@ class Admin(AsyncioOnly):
             if topic is None or len(topic.leaders) < partitions or min(topic.leaders, default=-1) < 0:
                 raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, what)
 
-        await self._cluster.retry("waiting for leaders", attempt, [code for code in ErrorCode if code.is_retriable])
+        await self._cluster.retry("waiting for leaders", attempt, RETRIABLE_CODES)
 
     @bounded
     async def describe_configs(self, topic: str) -> dict[str, Config]:

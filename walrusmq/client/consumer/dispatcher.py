@@ -71,6 +71,8 @@ class Dispatcher(ProcessCall):
         """The partitions that may have a job. One that has none leaves the line until it changes."""
 
         self._workers: dict[asyncio.Task[None], Context] = {}
+        self._callers_context = Context()
+        """That of the task which calls `run`. A new worker gets a copy."""
         self._spare_contexts: list[Context] = []
         """Those of ended workers. A handler may keep a connection in its context, so the next workers get them."""
         self._new_workers = 1
