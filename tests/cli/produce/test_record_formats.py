@@ -5,6 +5,7 @@ from __future__ import annotations
 import bz2
 import csv
 import gzip
+import itertools
 import json
 import random
 import shlex
@@ -474,6 +475,9 @@ def test_two_crs_before_an_lf_end_one_line(size: int) -> None:
     ("data", "options", "cause"),
     [
         (b"id,colour\r,shop\npen,red\r,north\n", {"key_field": None}, "line 1 ends in CR alone"),
+        (b"id\nred\rpen\nink\n", {}, "line 2 ends in CR alone"),
+        (b"id,name,n\n1,red\rpen,5\n2,ink,6\n", {"is_ragged": True}, "line 2 ends in CR alone"),
+        (b"id,name,n\n1,red\rpen,5\n2,ink,6\n", {}, "line 2 has 2 cells"),
         (b'"id","price"\n"pen",1,50\n"ink",2,75\n', {}, "decimal commas"),
         (b"1,5;2,5\n3,5;4,5\n", {"header_line": 0}, "could be ',' or ';'"),
         (b"a,b\n1,2\n", {"columns": ("id",)}, "1 name, but the table has 2"),
@@ -489,6 +493,12 @@ def test_a_table_whose_cells_could_get_the_wrong_names_is_refused(data, options,
 @pytest.mark.parametrize("data", [b'"id","n"\n"1",7,50\n', b'"id","n","x"\n"pen",7,50,1.5\n', b"id,n\r7,50\n"])
 def test_row_names_and_a_last_line_with_another_ending_are_read(data: bytes) -> None:
     assert [sent.key for sent in parse(data, CSV)] == [b"7"]
+
+
+def test_whole_rows_may_end_in_any_mix_of_line_endings() -> None:
+    for endings in itertools.product([b"\r", b"\n", b"\r\n"], repeat=4):
+        data = b"id,n%spen,1%sink,2%scap,3%s" % endings
+        assert [sent.key for sent in parse(data, CSV)] == [b"pen", b"ink", b"cap"]
 
 
 @pytest.mark.parametrize("name", SCHEMAS)

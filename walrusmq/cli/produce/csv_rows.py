@@ -69,8 +69,10 @@ class CsvReader:
         self._sampled_characters = 0
         self._begun: list[str] = []
         self._begun_characters = 0
-        self._endings: dict[str, int] = {}
-        """The last character of the rows so far, and the first line with each."""
+        self._ending = ""
+        """The last character of the latest row."""
+        self._cut_line = 0
+        """The first line that ends in a CR which may be inside a row."""
 
         self._start = Sample([], ",", self._quoting)
         self._follows_gap = False
@@ -153,7 +155,7 @@ class CsvReader:
 
         has_text = any(map(str.strip, cells))
         if has_text:
-            self._check_ending(number, line)
+            self._check_ending(number, line, cells)
         if has_text and not self._names and self._header_line == 0:
             self._name_columns([""] * len(cells), len(cells))
 
@@ -169,12 +171,20 @@ class CsvReader:
             self._note(f"Line {self.line} has only empty cells. Such rows aren't sent.")
         self._follows_gap = not has_text
 
-    def _check_ending(self, number: int, line: str) -> None:
-        """Among rows that end in LF, a CR is probably inside a row. Only the last row may end in its own way."""
-        if len(self._endings) > 1:
-            stray = self._endings["\r"]
-            raise UnreadableText(f"line {stray} ends in CR alone, unlike others, so a row may be cut: remove that CR")
-        self._endings.setdefault(line[-1], number)
+    def _check_ending(self, number: int, line: str, cells: list[str]) -> None:
+        """Refuse a row that a stray CR has cut in two, where the width of its halves wouldn't show that.
+
+        The second half follows a CR, and ends in LF. Only the last row may just end in its own way.
+        """
+        if self._cut_line:
+            raise UnreadableText(
+                f"line {self._cut_line} ends in CR alone, unlike others, so a row may be cut: remove that CR"
+            )
+
+        may_be_half = self._is_ragged or len(cells) == 1 or not cells[0]
+        if may_be_half and self._ending == "\r" and line.endswith("\n"):
+            self._cut_line = number - 1
+        self._ending = line[-1]
 
     def _check_width(self, cells: list[str]) -> None:
         width = len(self._names)
