@@ -440,7 +440,8 @@ class Node:
 
         if self._uploads_last:
             began_s = now_s()
-            await self._last_upload().finish(upload_s)
+            async with self._stopping().moving_the_rest() if self._stopping.started else contextlib.nullcontext():
+                await self._last_upload().finish(upload_s)
             self._answer_until_s += now_s() - began_s
 
         self.lifecycle.is_serving = False

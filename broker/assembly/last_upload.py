@@ -24,6 +24,7 @@ from walrusmq.broker.metadata.commands import MarkUploaded
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.assembly import LAST_SNAPSHOT_S, ObjectStore
+from walrusmq.broker.object_store.tails import LINGER_S
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import BrokerNotAvailable, InvalidRequest, KafkaError
 from walrusmq.protocol.features import Feature
@@ -53,6 +54,8 @@ NOTICE_S = 0.5
 """How long the steps RECORD and END are waited for. No record depends on them."""
 EXIT_S = 5.0
 """How long a node may still vote after its last upload."""
+QUIET_S = LINGER_S + 0.5
+"""If the metadata log has been quiet for this long, no other node seems to be uploading."""
 POLL_S = 0.02
 IDLE_ROUNDS = 2
 """A marker may reach a node just after its answer. So the first round without work only shows that none is to come."""
@@ -168,6 +171,22 @@ class LastUpload:
         if missing:
             names = first_few(missing, MAX_LOGGED)
             logger.error("keep the disks: a restore from the object store may lack the latest records of %s", names)
+
+        if self._missing is not None:
+            await self._vote_for_others(until_s)
+
+    async def _vote_for_others(self, until_s: float) -> None:
+        """Below `Feature.LAST_UPLOADS`, each node uploads by itself. A slower one may need this one for a majority."""
+        index = self._image.applied_index
+        changed_s = self._now_s()
+        while self.scope is Scope.NODE and not self._majority.stays:
+            if self._image.applied_index > index:
+                index = self._image.applied_index
+                changed_s = self._now_s()
+
+            if self._now_s() >= min(changed_s + QUIET_S, until_s):
+                return
+            await asyncio.sleep(POLL_S)
 
     async def _wait_for_change(self, scope: Scope) -> None:
         while self.scope is scope and self._missing is None:  # noqa: ASYNC110 (no event marks the end of a connection)

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 
 from walrusmq.broker.cluster.majority import Majority
 from walrusmq.broker.metadata.commands import MarkStopping
@@ -24,6 +24,7 @@ from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.work.tasks import Tasks, first_of
+from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -104,6 +105,18 @@ class Stopping:
         if self._majority.stays:
             await self._mover.move_active()
 
+    @asynccontextmanager
+    async def moving_the_rest(self) -> AsyncIterator[None]:
+        """Go on moving during a last upload. Its pause would hold up partitions that fail over at once after a kill."""
+        moving = Tasks(logger)
+        if self._image.is_stopping(self._node_id):  # without marks, the others may be stopping unnoticed
+            moving.run(self._mover.move(_is_held_up, spread_s=0), "moving partitions")
+
+        try:
+            yield
+        finally:
+            await moving.end()
+
     async def wait_for_other_marks(self) -> None:
         """If all nodes are draining, the whole cluster is about to stop, and its last upload needs this node."""
 
@@ -157,6 +170,10 @@ class Stopping:
                 count += min_insync(self._image, partition, self._partitions.led.log_config(topic)) <= len(staying)
             yield
         return count
+
+
+def _is_held_up(partition: Partition) -> bool:
+    return partition.log.segment.is_replicated and is_in_use(partition)
 
 
 async def _wait_while(holds: Callable[[], bool]) -> None:

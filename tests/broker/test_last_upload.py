@@ -5,23 +5,28 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.nodes.embedded import settings
+from support.metadata.made_up_images import image_with
+from support.nodes.embedded import Wire, batch_of, produce, settings
 from support.nodes.replicated_topic import replicated_topic
-from support.nodes.restores import commit, committed, restored_node, url_of, values
+from support.nodes.restores import commit, committed, kept, restored_node, url_of, values
 from support.timing.futile_waits import no_clients_left
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Producer
 from walrusmq.broker import node as node_module
 from walrusmq.broker.assembly import last_upload
+from walrusmq.broker.metadata.commands import MarkStopping
 from walrusmq.broker.object_store import backlog
 from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.snapshot_objects import read_snapshot
 from walrusmq.broker.object_store.tails import Tails
+from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings import store_settings
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.protocol.errors import BrokerNotAvailable, ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, Step
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 ALARM = "keep the disks: a restore from the object store may lack the latest records of"
 
@@ -55,6 +60,24 @@ async def checked(folder):
     return [missing.what for missing in survey.missing], is_final
 
 
+def may_compact(node):
+    return node.partitions.cleaner._store_limit((node.image.topics_by_name["t"].id, 0)) is not None
+
+
+def hold_tails(node, monkeypatch):
+    """The node uploads no tail until the event that this returns is set."""
+    may_go = asyncio.Event()
+    tails = node.object_store.backlog._tails
+    upload = tails._upload
+
+    async def upload_later(*arguments):
+        await may_go.wait()
+        return await upload(*arguments)
+
+    monkeypatch.setattr(tails, "_upload", upload_later)
+    return may_go
+
+
 @pytest.mark.parametrize(("turns", "sealed_bytes"), [([[3], [2], [1]], 1 << 20), ([[1, 2, 3]], 1)])
 async def test_a_whole_cluster_stores_what_its_last_node_leads(tmp_path, monkeypatch, caplog, turns, sealed_bytes):
     monkeypatch.setattr(backlog, "SEALED_BYTES", sealed_bytes)
@@ -78,11 +101,14 @@ async def test_a_node_stays_paused_until_the_majority_is_back(tmp_path):
         assert (await nodes.send(b"refused")).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert nodes[2].image.nodes[2].has_uploaded
         assert not nodes[2].object_store._periodic_snapshots
+        assert not may_compact(nodes[2])
+        assert nodes[2].lifecycle.keeps_lost_members
 
         await nodes.start(1)
         await until(lambda: not nodes[2].store.resources.lease.is_paused)
         assert not nodes[2].image.nodes[2].has_uploaded
         assert nodes[2].object_store._periodic_snapshots
+        assert may_compact(nodes[2])
         await nodes.put(b"b")
         await terminate(nodes, 2)
         await nodes.kill(1)
@@ -180,7 +206,8 @@ async def test_uploads_that_never_end_are_named_and_cost_no_commit(tmp_path, mon
     async with restored_node(tmp_path) as new:
         assert await committed(new, "g") == 0
     assert "left out the latest records of t-0" in caplog.text
-    assert "the restore is incomplete" in caplog.text
+    assert "the restore is incomplete. Segments that are missing: 0." in caplog.text
+    assert "Partitions without a last upload: " in caplog.text
 
 
 async def test_a_committed_transactions_markers_are_awaited(tmp_path, monkeypatch):
@@ -210,3 +237,248 @@ def test_a_long_list_of_names_is_cut(monkeypatch):
     monkeypatch.setattr(last_upload, "MAX_LISTED", 2)
     assert last_upload.listed("ba") == ["a", "b"]
     assert last_upload.listed("cba") == ["a", "b", last_upload.MORE]
+
+
+@pytest.mark.slow
+async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_path, monkeypatch):
+    monkeypatch.setattr(last_upload, "QUIET_S", PATIENCE_S)
+    async with stored_cluster(tmp_path, 2, feature_level_max=9) as nodes:
+        voter, slow = nodes.values()
+        await nodes.create(2, walrus_rotation="off", retention_ms="-1")
+        await nodes.put(b"a")
+
+        stop = asyncio.create_task(terminate(nodes, 1))
+        await until(lambda: voter._last_upload().is_over)
+        assert not slow.store.resources.lease.is_paused  # an older node wouldn't understand the request
+
+        await terminate(nodes, 2)
+        monkeypatch.setattr(last_upload, "QUIET_S", 0)
+        await stop
+
+    assert await checked(tmp_path) == ([], False)
+    assert not slow.image.nodes[2].has_uploaded
+    async with restored_node(tmp_path) as new:
+        assert await values(new) == [b"a"]
+
+
+@pytest.mark.slow
+async def test_a_partition_that_had_no_time_to_move_doesnt_wait_for_the_last_upload(tmp_path, monkeypatch):
+    monkeypatch.setattr("walrusmq.broker.assembly.stopping.MARK_S", PATIENCE_S)
+    monkeypatch.setattr(controlled_shutdown, "IN_USE_MS", 3_600_000)
+    monkeypatch.setattr(controlled_shutdown.PartitionMover, "move_active", lambda _: asyncio.sleep(0))
+    async with stored_cluster(tmp_path, 3, drain_on_stop_ms=0) as nodes:
+        await nodes.create(3, 1, 2, retention_ms="-1")
+        await nodes.put(b"a")
+        stopping = nodes[3]
+        store_answers = asyncio.Event()
+
+        with monkeypatch.context() as patch:
+            patch.setattr(stopping.object_store.claim, "check", store_answers.wait)
+            stop = asyncio.create_task(terminate(nodes, 3))
+            await nodes.has_members(1, 2)
+            assert await nodes.put(b"b") == 1
+            assert not stopping._last_upload().is_over
+            assert stopping.monitoring.readiness.reasons()
+
+        store_answers.set()
+        await stop
+
+
+async def test_a_node_that_stops_alone_answers_only_for_its_own_records(tmp_path, caplog):
+    async with stored_cluster(tmp_path, 2) as nodes:
+        await nodes.create(1, retention_ms="-1")
+        await nodes.put(b"a")
+        await nodes[1].object_store.pause()
+        await terminate(nodes, 2)
+
+        assert await nodes.put(b"b") == 1
+        assert await checked(tmp_path) == ([], False)
+        assert ALARM not in caplog.text
+
+
+async def test_a_pause_outlasts_the_stopping_node_and_the_lease(tmp_path, monkeypatch):
+    async with stored_cluster(tmp_path, 2) as nodes:
+        voter, other = nodes.values()
+        await voter.proposer.propose(MarkStopping(node_id=1, incarnation=voter.me.incarnation))
+        began_s = other.awake.monotonic()
+        for exit_ms in (3_600_000, 0):
+            request = LastUploadRequest(step=Step.UPLOAD, applied_index=voter.image.applied_index, exit_ms=exit_ms)
+            await voter.cluster.call(2, request, PATIENCE_S * 1000)
+
+        upload = other._last_upload()
+        assert upload._paused_until_s >= began_s + 3600 + other.settings.lease_ms / 1000
+        assert not other.lifecycle.keeps_lost_members
+        assert not other.image.nodes[2].has_uploaded
+
+        upload._paused_until_s = 0
+        with monkeypatch.context() as patch:
+            patch.setattr(other.store.resources.lease, "valid_until_s", 0)
+            assert upload._must_stay_paused()
+
+        await until(lambda: not other.store.resources.lease.is_paused)
+        assert other.lifecycle.keeps_lost_members
+
+
+async def test_a_node_records_that_it_has_uploaded_only_once_it_has(tmp_path, monkeypatch):
+    async with stored_cluster(tmp_path, 2) as nodes:
+        voter, other = nodes.values()
+        await nodes.create(2, retention_ms="-1")
+        may_upload = hold_tails(other, monkeypatch)
+        await nodes.put(b"a")
+        await voter.proposer.propose(MarkStopping(node_id=1, incarnation=voter.me.incarnation))
+        request = LastUploadRequest(step=Step.RECORD, applied_index=voter.image.applied_index, exit_ms=3_600_000)
+
+        answer = await other._last_upload().answer(request)
+        assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == (["t-0"], True, False)
+
+        may_upload.set()
+        await until(lambda: other.image.topics_by_name["t"].partitions[0].tails)
+        answer = await other._last_upload().answer(request)
+        assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == ([], False, True)
+
+
+async def test_a_tail_counts_only_once_a_snapshot_names_it(tmp_path):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        store = nodes[1].object_store
+        await store.pause()
+        await nodes.create(1, retention_ms="-1")
+        await nodes.put(b"a")
+
+        assert await store.hurry() == ["t-0"]
+        await until(lambda: nodes.partition().tails)
+        assert await store.hurry() == []
+        assert await store.backlog.find_unrestorable() == ["t-0"]
+
+        await store.snapshots.store_last()
+        assert await store.backlog.find_unrestorable() == []
+
+
+@pytest.mark.parametrize("sealed_bytes", [1, 1 << 20])
+async def test_a_round_begins_only_so_many_uploads_and_the_offsets_first(tmp_path, monkeypatch, sealed_bytes):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        node = nodes[1]
+        await nodes.create(1, partitions=4, retention_ms="-1")
+        async with await Wire.to(node) as wire:
+            for index in range(4):
+                await wire.ask(produce("t", batch_of(b"a"), partition=index), 9)
+        await commit(node, "g", 0)
+
+        sealed = []
+        may_upload = hold_tails(node, monkeypatch)
+        with monkeypatch.context() as patch:
+            patch.setattr(backlog, "SEALED_BYTES", sealed_bytes)
+            patch.setattr(backlog, "SEALS_AT_ONCE", 2)
+            patch.setattr(backlog, "TAILS_AT_ONCE", 3)
+            patch.setattr(node.object_store.backlog, "_seal_now", lambda partition: sealed.append(partition.topic))
+            assert len(await node.object_store.hurry()) == 5
+
+        expected = (["__consumer_offsets", "t"], 0) if sealed_bytes == 1 else (["__consumer_offsets"], 3)
+        assert (sealed, node.object_store.backlog._tails.due_count) == expected
+        may_upload.set()
+
+
+async def test_each_node_adds_to_what_the_newest_snapshot_lacks(tmp_path):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        node = nodes[1]
+        store = node.object_store
+        await nodes.create(1, retention_ms="-1")
+        await nodes.put(b"a")
+        await store.pause()
+        await store.hurry()
+        await until(lambda: nodes.partition().tails)
+
+        await store.snapshots.store_last(["x-0"], is_final=True)
+        await store.snapshots.amend_newest(["y-0"])
+        *_, original, amended = await kept(node)
+        assert amended.log_index == original.log_index
+
+        keys = []
+        await read_snapshot(store.bucket, amended, node.slicer, keys.extend)
+        assert keys == [nodes.partition().tails[0].stored_key]
+        await nodes.kill(1)
+
+    assert await checked(tmp_path) == (["the latest records of x-0", "the latest records of y-0"], True)
+
+
+async def test_a_node_that_the_cluster_has_left_behind_amends_no_snapshot(tmp_path, monkeypatch):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        node = nodes[1]
+        await node.object_store.pause()
+        await node.object_store.snapshots.store_last()
+        *_, newest = await kept(node)
+
+        for behind, name in ((1, "x-0"), (0, "y-0")):
+            with monkeypatch.context() as patch:
+                patch.setattr(node.image, "applied_index", newest.log_index - behind)
+                await node.object_store.snapshots.amend_newest([name])
+        assert await checked(tmp_path) == (["the latest records of y-0"], False)
+
+
+@pytest.mark.parametrize("failures", [last_upload.SNAPSHOT_TRIES - 1, last_upload.SNAPSHOT_TRIES])
+async def test_a_last_snapshot_is_tried_a_few_times(tmp_path, monkeypatch, caplog, failures):
+    errors = [StoreError("it is busy")] * failures
+    async with stored_cluster(tmp_path, 1) as nodes:
+        snapshots = nodes[1].object_store.snapshots
+        store_last = snapshots.store_last
+
+        async def fail_at_first(*arguments, **options):
+            if errors:
+                raise errors.pop()
+            return await store_last(*arguments, **options)
+
+        monkeypatch.setattr(snapshots, "store_last", fail_at_first)
+        await nodes.create(1, retention_ms="-1")
+        await nodes.put(b"a")
+        await terminate(nodes, 1)
+
+    assert (f"{ALARM} t-0" in caplog.text) == (failures == last_upload.SNAPSHOT_TRIES)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+async def test_a_partition_that_cant_be_opened_is_named_if_it_belongs_into_the_store(tmp_path, caplog, is_stored):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        await nodes.create(1, partitions=2, remote_storage_enable=str(is_stored).lower())
+        await nodes.put(b"a")
+        nodes[1].led.unopened[nodes[1].image.topics_by_name["t"].id, 1] = "its folder can't be read"
+        await terminate(nodes, 1)
+
+    assert await checked(tmp_path) == (["the latest records of t-1"] * is_stored, True)
+    assert (ALARM in caplog.text) == is_stored
+
+
+async def test_what_the_metadata_alone_shows_to_be_missing(tmp_path, monkeypatch):
+    """Node 1 searches. It is busy while another round could bring something."""
+    nothing, awaited, lost = (set(), False), ({"t-0"}, True), ({"t-0"}, False)
+    single = {"members": (3,), "copies": 1}
+    cases = [
+        ({}, True, nothing),
+        ({"sealed": [(1, 2)]}, False, awaited),
+        ({"sealed": [(2, 3)]}, False, nothing),
+        ({"sealed": [(2, 3)], "dead": [3]}, True, awaited),
+        ({"sealed": [(3,)], "dead": [3]}, True, lost),
+        ({"sealed": [(2,)], "dead": [3], **single}, True, awaited),
+        ({"members": (3, 1, 2), "dead": [3]}, True, awaited),
+        ({"members": (2, 1, 3), "restarted": [2]}, True, awaited),
+        ({"dead": [3], **single}, True, lost),
+        ({"dead": [3], **single}, False, nothing),
+    ]
+
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._last_upload()
+        for facts, is_for_all, expected in cases:
+            with monkeypatch.context() as patch:
+                patch.setattr(upload, "_image", image_with(**facts))
+                found = run_to_end(upload._search_image([1, 2], is_for_all=is_for_all))
+            assert (found.names, found.is_busy) == expected, facts
+
+
+async def test_what_the_preparation_of_a_stop_has_used_is_taken_from_the_last_upload(tmp_path, monkeypatch, caplog):
+    async with stored_cluster(tmp_path, 2) as nodes:
+        await nodes.create(2, walrus_rotation="off", retention_ms="-1")
+        await nodes.put(b"a")
+        with monkeypatch.context() as patch:
+            patch.setattr(node_module, "STOPPING_S", 0)
+            await terminate(nodes, 2)
+
+        assert "without a last snapshot in the object store: it takes too long" in caplog.text
+        assert f"{ALARM} t-0" in caplog.text

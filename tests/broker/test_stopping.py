@@ -15,9 +15,14 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker import node as node_module
 from walrusmq.broker.assembly import stopping
 from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
+from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, RolloverSegment, SetConfigs
 from walrusmq.broker.partitions import controlled_shutdown
-from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas
+from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
+from walrusmq.protocol.errors import CorruptMessage, KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower
+from walrusmq.runtime.timing.time_slicer import run_to_end
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
 
 
@@ -147,6 +152,11 @@ async def test_a_compaction_that_meets_a_stopping_node_logs_no_error(tmp_path, c
         await nodes[2].drain()
         await until(lambda: nodes[1].image.is_stopping(2))
         assert (level_of(NotEnoughReplicas("refused")), level_of(KafkaStorageError("bad"))) == ("INFO", "ERROR")
+        assert (level_of(CorruptMessage("bad")), level_of(OSError("bad"))) == ("ERROR", "ERROR")
+
+        await nodes.pop(2).stop()
+        await until(lambda: not nodes[1].image.is_live(2))
+        assert level_of(NotEnoughReplicas("refused")) == "INFO"
 
 
 @pytest.mark.parametrize(("holder", "in_sync"), [(2, [1]), (3, [])])
@@ -154,6 +164,92 @@ def test_a_single_replica_is_under_replicated_while_some_records_are_out_of_reac
     image = image_with(members=(1,), copies=1, sealed=[(1,), (holder,)], dead=[3])
     placement = Placements(image).of(image.topics_by_name["t"].partitions[0])
     assert (placement.leader_id, placement.replica_nodes, placement.isr_nodes) == (1, [1], in_sync)
+
+
+def test_partitions_with_the_same_leader_differ_by_where_their_older_records_are():
+    images = [image_with((1,), [holders], copies=1, dead=[3]) for holders in [(2,), (3,), (2, 3)]]
+    partitions = [image.topics_by_name["t"].partitions[0] for image in images]
+    placements = Placements(images[0])
+    replicas = Replicas(images[0])
+
+    assert [placements.of(each).isr_nodes for each in partitions] == [[1], [], [1]]
+    assert [replicas.of_open(each, LogConfig()).isr_size for each in partitions] == [1, 0, 1]
+
+
+@pytest.mark.parametrize("facts", [{"members": (3,), "copies": 1}, {"members": (1, 2)}])
+def test_other_partitions_with_records_out_of_reach_keep_their_leader_in_sync(facts):
+    image = image_with(sealed=[(3,)], dead=[3], **facts)
+    assert Placements(image).of(image.topics_by_name["t"].partitions[0]).isr_nodes == [facts["members"][0]]
+
+
+async def test_a_node_that_shuts_down_never_leads_and_follows_only_as_a_last_resort(tmp_path, monkeypatch):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(1, 2)
+        node = nodes[2]
+        producers = encode_snapshot(nodes[1].led.get("t", 0).producers.snapshot(0))
+        offer = Offer(node.image.topics_by_name["t"].id, 0, 2, 0, producers, must_lead=False)
+
+        async def may_lead(**facts):
+            with monkeypatch.context() as patch:
+                for name, value in facts.items():
+                    patch.setattr(node.lifecycle, name, value)
+                return await accept_offer(node._parts, node.store, offer)
+
+        assert await may_lead()
+        assert not await may_lead(is_shutting_down=True, is_cluster_stopping=lambda: True)
+        with pytest.raises(NotLeaderOrFollower):
+            await may_lead(is_shutting_down=True)
+
+        await node._stopping().mark()
+        assert not await may_lead()
+        assert not await may_lead(is_shutting_down=True)
+        with pytest.raises(NotLeaderOrFollower):
+            await may_lead(is_shutting_down=True, is_killed=True)
+
+
+@pytest.mark.parametrize(
+    ("assigned", "needed", "count"), [((1, 2), 1, 1), ((1, 2), 2, 0), ((2, 1), 1, 0), ((1,), 1, 0)]
+)
+async def test_a_node_waits_to_be_dropped_only_where_the_others_are_enough(tmp_path, assigned, needed, count):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(*assigned, min_insync_replicas=str(needed))
+        nodes[2]._majority.counts_this_node = False
+        assert run_to_end(nodes[2]._stopping()._count_followed()) == count
+
+
+@pytest.mark.parametrize(("given", "leader"), [({}, 2), ({"drain_on_stop_ms": "1h"}, 1)])
+async def test_only_a_drain_moves_a_pinned_partition(tmp_path, given, leader):
+    async with replicated_topic(tmp_path, 2, **given) as nodes:
+        await nodes.create(2, walrus_rotation="off")
+        await nodes[2].drain()
+        assert nodes.partition().open.leader == leader
+        assert nodes[2].image.is_stopping(2)
+        assert nodes[2].led.moves.is_redirecting
+
+
+async def test_a_drain_that_began_without_a_taker_moves_once_one_has_come(tmp_path, monkeypatch):
+    takers = []
+    monkeypatch.setattr(controlled_shutdown, "willing_nodes", lambda _: takers)
+
+    async def bring_taker(_):
+        takers.append(1)
+
+    monkeypatch.setattr("walrusmq.broker.assembly.draining.Drain._why_still_needed", bring_taker)
+    async with replicated_topic(tmp_path, 2, drain_on_stop_ms="1h") as nodes:
+        await nodes.create(2, walrus_rotation="off")
+        await nodes[2].drain()
+        assert nodes.partition().open.leader == 1
+
+
+async def test_no_further_round_of_moves_begins_once_the_cluster_stops(tmp_path, monkeypatch):
+    monkeypatch.setattr(controlled_shutdown, "SMALLEST_ROUND", 1)
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(2, partitions=3)
+        node = nodes[2]
+        monkeypatch.setattr(node.lifecycle, "is_cluster_stopping", lambda: node.image.led_counts[2] < 3)
+
+        await node._stopping()._mover.move(lambda _: True, spread_s=3600)
+        assert sorted(nodes.partition(index).open.id for index in range(3)) == [1, 1, 2]
 
 
 async def test_a_node_waits_for_other_marks_only_while_all_drain_and_a_majority_stays(tmp_path, monkeypatch):

@@ -127,3 +127,18 @@ async def test_a_node_that_has_lost_its_files_waits_although_the_metadata_names_
             assert unready() == [catching_up.CHECKING]
             may_list.set()
             await until(lambda: unready() == ["waiting for copies of 1 sealed segment (0.0 MB)"])
+
+
+@pytest.mark.parametrize(
+    ("facts", "awaited"),
+    [
+        ({"members": (1, 2), "dead": [1, 2]}, "node 1 and node 2"),
+        ({"members": (1,), "copies": 1, "dead": [1]}, "node 1"),
+        ({"members": (1, 2, 3), "dead": [1]}, None),
+        ({"members": (3, 1, 2), "dead": [1, 2]}, None),
+    ],
+)
+def test_only_partitions_without_a_leader_make_an_outage(facts, awaited):
+    lacking = run_to_end(catching_up.lacking_on(3, image_with(partitions=2, **facts), lambda _: LogConfig()))
+    line = f"the cluster waits for {awaited}, which may have the newest records of 2 partitions without a leader"
+    assert lacking.describe_outage() == (line if awaited else "")

@@ -227,3 +227,32 @@ async def test_a_restore_warns_if_tombstones_may_have_expired_since_its_snapshot
     async with restored_node(tmp_path) as new:
         assert dict(await records_of(new)) == {b"kept": b"1", b"gone": b"1", b"new": b"2"}
         assert "keys that were deleted after the snapshot may be back in t-0" in caplog.text
+
+
+async def test_originals_stand_in_for_rewrites_but_not_for_new_segments(tmp_path, monkeypatch):
+    hold_uploads(monkeypatch, lambda current: current.segment.generation or current.segment.id == 3)
+    async with table_node(tmp_path, remote_snapshot_interval_ms=10**6) as node:
+        key = node.image.topics_by_name["t"].id, 0
+        assert not node.object_store.has_all_originals(key)
+
+        for values in ({"kept": b"1", "changed": b"1"}, {"changed": b"2"}):
+            await write_segment(node, **values)
+            await compacted(node)
+        assert node.object_store.has_all_originals(key)
+        assert await node._last_upload()._find_unrestorable() == []
+
+        await write_segment(node, new=b"3")
+        assert not node.object_store.has_all_originals(key)
+        assert await node._last_upload()._find_unrestorable() == ["t-0"]
+
+
+async def test_a_last_upload_doesnt_wait_until_rewrites_are_due(tmp_path):
+    async with table_node(tmp_path, remote_snapshot_interval_ms=10**6) as node:
+        for values in ({"kept": b"1", "changed": b"1"}, {"changed": b"2"}):
+            await write_segment(node, **values)
+            await compacted(node)
+        (partition,) = node.image.topics_by_name["t"].partitions
+        assert not partition.sealed[0].stored_key
+
+        await node.object_store.hurry()
+        await until(lambda: partition.sealed[0].stored_key)

@@ -19,7 +19,9 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, moves
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.replication import drops
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.broker.replication.failover_end import End, Members
+from walrusmq.protocol.errors import ErrorCode, ReplicaNotAvailable
+from walrusmq.protocol.messages.internal.close_segments import Answer
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log_config import LogConfig
 
@@ -231,7 +233,24 @@ def test_a_reader_on_a_follower_prevents_drops_only_for_a_while(monkeypatch: pyt
 
     known.note_rack_reader()
     assert known.may_strand_readers(LogConfig())
+    assert not known.may_strand_readers(LogConfig(is_reserved=True))
 
     later_s = moves.perf_counter() + moves.RACK_READER_S + 1
     monkeypatch.setattr(moves, "perf_counter", lambda: later_s)
     assert not known.may_strand_readers(LogConfig())
+
+
+async def test_a_live_dropped_follower_is_awaited_unless_it_cant_read_its_replica(tmp_path: Path, monkeypatch) -> None:
+    members = Members(all=(1,), registered=(1,), witnesses=(), intact=(), trusted=(), dropped=(2,))
+    async with replicated_topic(tmp_path, 1) as nodes:
+        failover = nodes[1].partitions.replication().failover
+
+        async def sizes_after(error_code: ErrorCode) -> dict[int, int]:
+            answer = Answer(error_code=error_code, size_bytes=7)
+            monkeypatch.setattr(failover._requests, "ask", lambda *_: asyncio.sleep(0, answer))
+            return await failover._describe_dropped(None, members, {1: 0}, End(1, 0, may_lack_records=True))
+
+        assert await sizes_after(ErrorCode.NONE) == {2: 7}
+        assert await sizes_after(ErrorCode.KAFKA_STORAGE_ERROR) == {}
+        with pytest.raises(ReplicaNotAvailable, match="the earlier replica on node 2"):
+            await sizes_after(ErrorCode.REQUEST_TIMED_OUT)

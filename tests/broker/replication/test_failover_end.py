@@ -1,6 +1,9 @@
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
+from support.metadata.made_up_images import image_with
 
 from walrusmq.broker.replication.failover_end import (
     End,
@@ -8,6 +11,7 @@ from walrusmq.broker.replication.failover_end import (
     dropped_to_ask,
     has_acknowledged,
     longest_end,
+    members_of,
     safe_end,
     why_waiting,
 )
@@ -85,3 +89,12 @@ def test_a_dropped_follower_is_asked_only_if_it_may_have_more(members, may_lack_
 def test_a_dropped_follower_only_extends_an_end_and_keeps_its_gap():
     assert longest_end(End(1, 10, True), {4: 5, 5: 10}) == End(1, 10, True)
     assert longest_end(End(1, 10, True), {4: 30, 5: 20}) == End(4, 30, True)
+
+
+def test_a_dropped_follower_is_no_member_and_a_dead_one_is_never_asked():
+    image = image_with(members=(1, 2), nodes=4, dead=[4])
+    (partition,) = image.topics_by_name["t"].partitions
+    partition.open = replace(partition.open, dropped_members=(3, 4))
+
+    found = members_of(image, partition)
+    assert (list(found.all), list(found.running), list(found.dropped)) == ([1, 2], [1, 2], [3])

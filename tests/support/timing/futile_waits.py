@@ -54,6 +54,7 @@ no_majority_left = ShortWaits(
     {
         "walrusmq.broker.partitions.controlled_shutdown.ROLLOVERS_S": MOMENT_S,
         "walrusmq.broker.assembly.stopping.MARK_S": MOMENT_S,
+        "walrusmq.broker.assembly.last_upload.QUIET_S": MOMENT_S,
         "walrusmq.broker.node.ROLLOVERS_GRACE_S": MOMENT_S,
         "walrusmq.broker.node.LEAVE_TIMEOUT_S": MOMENT_S,
         "walrusmq.broker.settings.store_settings.STORE_STOP_S": LAST_SNAPSHOT_S + MOMENT_S,
