@@ -11,7 +11,7 @@ from walrusmq.cli.consume.record_filter import RecordFilter
 from walrusmq.cli.consume.record_lines import visible
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.record_search import Search, may_name_schema
+from walrusmq.client.record_search import PIECE_BYTES, RECORDS_PER_PAUSE, Search, binary_keys, may_name_schema
 from walrusmq.client.records import Record
 from walrusmq.protocol.records import batch
 from walrusmq.protocol.records.record_bytes import unpack
@@ -91,3 +91,61 @@ def test_a_batch_that_names_a_schema_is_never_ruled_out():
             answers.add(answer)
 
     assert answers == {False, True}
+
+
+@pytest.mark.parametrize(
+    ("text", "stored"),
+    [
+        ("4711", b"4711"),
+        ("0xff00fe", b"\xff\x00\xfe"),
+        ("Müller", rb"M\u00dcLLER"),
+        ("äöü", rb"\u00e4\u00f6\u00fc"),
+        ("a b", b"a" + b" " * 500 + b"b"),
+    ],
+    ids=range(5),
+)
+def test_a_match_may_span_two_pieces(text, stored):
+    search = Search(text)
+    for before in (1, len(stored) - 1):
+        value = b"x" * (PIECE_BYTES - before) + stored + b"x" * 9
+        assert search.may_be_in(value)
+        assert search.matches(Record("t", 0, 0, 0, None, value))
+
+
+@pytest.mark.parametrize(
+    ("text", "places"),
+    [
+        ("-7", {"key"}),
+        ("////+Q==", {"key"}),
+        ("fffffff9", {"key"}),
+        ("tea", {"value"}),
+        ("size", {"headers"}),
+        ("large", {"headers"}),
+        ("0x650078", set()),
+    ],
+)
+def test_a_search_keeps_to_its_place_and_to_one_header(text, places):
+    record = Record("t", 0, 0, 0, (-7).to_bytes(4, signed=True), b"tea", (("size", b"large"), ("x", None)))
+    assert {place for place in ("key", "value", "headers") if Search(text, place).matches(record)} == places
+    assert Search(text).matches(record) == bool(places)
+
+
+def test_a_key_that_is_text_has_no_other_spellings():
+    assert binary_keys("dGVh") == []
+    assert (7).to_bytes(8) in binary_keys("7")
+
+
+@pytest.mark.parametrize("size", [0, 50, 70, 9000])
+@pytest.mark.parametrize("part", ["key", "value"])
+def test_a_schema_is_found_after_any_number_of_plain_records(size, part):
+    def body_of(records):
+        return unpack(batch.encode_batch(records))[1]
+
+    count = 2 if size > 100 else RECORDS_PER_PAUSE + 1
+    plain = [batch.Record(offset, 999 * offset, b"k" * size or None, b"v" * (size + 1)) for offset in range(count)]
+    framed = plain[-1]._replace(offset=count, **{part: frame(1, b"x" * size)})
+
+    assert not may_name_schema(body_of(plain))
+    assert may_name_schema(body_of(plain)[:-1]), "only decoding can say what is wrong"
+    assert may_name_schema(body_of(plain) + b"\x80")
+    assert [each for each in ("key", "value") if may_name_schema(body_of([*plain, framed]), [each])] == [part]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from support.nodes.doctor import complaints
 from support.nodes.embedded import Wire, create_topic, produce, running_node
@@ -9,12 +11,16 @@ from support.timing.clocks import pausable
 from support.wire.group_members import commit, make_coordinator, stable_member, subscription
 
 from walrusmq import Admin, TopicPartition
+from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.diagnosis import write_rates
 from walrusmq.broker.groups.read_meter import ReadMeter
 from walrusmq.cli.groups.lags import GroupLag
 from walrusmq.cli.groups.outlook import Outlook
 from walrusmq.client import Producer
 from walrusmq.findings.applications import Lag, behind
+from walrusmq.findings.stuck_groups import Backlog, Suspect
 from walrusmq.findings.trends import Trend, worst_heading
+from walrusmq.protocol.messages.clients import UnmovedOffsets
 from walrusmq.protocol.records.batch import Record, encode_batch
 
 START_MS = 10**12
@@ -100,8 +106,95 @@ async def test_a_partition_is_not_stuck_while_its_member_works_on_another(tmp_pa
 
     assert "hasn't moved" in later.what
     assert "groups skip" in later.advice
-    assert (paused.stuck, paused.waiting) == ({resting}, set())
+    assert (paused.stuck, paused.waiting, paused.trends) == ({resting}, set(), {})
 
     assert "It is catching up" in finding.what
     assert "and 2 arrive. Records wait in t-1 while" in finding.what
     assert (outlook.stuck, outlook.waiting, outlook.trends["t"].records) == (set(), {resting}, 561)
+
+
+def test_a_rate_needs_three_seconds_and_begins_anew_if_the_clock_is_set_back():
+    meter = ReadMeter()
+    rates = []
+    for at_ms in (0, 2999, 3000, 1000, -100_000, -96_000):
+        meter.count(300, START_MS + at_ms)
+        rates.append(meter.per_s(START_MS + at_ms))
+
+    assert rates == [None, None, 200, 300, None, 75]
+
+
+@pytest.mark.parametrize(
+    ("first_ms", "is_moving", "is_behind", "verdict"),
+    [
+        (9, True, True, "waiting"),
+        (9, True, False, "stuck"),
+        (9, False, True, "stuck"),
+        (10, True, True, ""),
+        (10, False, False, ""),
+    ],
+)
+def test_an_old_record_only_waits_if_its_member_works_off_another_backlog(first_ms, is_moving, is_behind, verdict):
+    suspect = Suspect(UnmovedOffsets(), TopicPartition("t", 0), 0, since_ms=10, is_member_moving=is_moving)
+    backlog = Backlog(suspect, first_ms, is_behind_elsewhere=is_behind)
+    assert (backlog.is_waiting, backlog.is_stuck) == (verdict == "waiting", verdict == "stuck")
+
+
+def test_the_command_prints_each_heading(capsys):
+    outlook = Outlook("g", waiting={TopicPartition("t", 1)}, trends={"t": Trend(9, 1, 2), "u": Trend(9, 2, 2)})
+    outlook.show()
+    assert outlook.as_json()["heading"] == "falling_behind"
+    assert [trend["seconds_left"] for trend in outlook.as_json()["trends"]] == [None, None]
+
+    said = capsys.readouterr()
+    assert "In t, the group is falling behind" in said.err
+    assert "works on other partitions: t-1." in said.err
+    assert ("skip" in said.err, said.out) == (False, "")
+
+    stuck = Outlook("g", stuck={TopicPartition("t", 0)})
+    stuck.show()
+    assert stuck.as_json() == {"heading": "stuck", "trends": []}
+    assert "t-0. `walrusmq groups skip g" in capsys.readouterr().err
+
+
+def test_a_slow_group_with_resting_partitions_may_have_paused_them():
+    assert "paused" in behind(Lag("g", "t", 1, 600, 90, trend=Trend(600, 1, 2), waiting=(1,))).advice
+
+
+@pytest.mark.parametrize("forget", [lambda offsets: offsets.drop("g"), lambda offsets: offsets.remove("g", ("t", 0))])
+async def test_a_rate_goes_with_its_offsets(tmp_path, monkeypatch, forget):
+    pause = pausable(monkeypatch)
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        for offset in (1000, 1050, 1100):
+            pause(5)
+            assert await commit(wire, "g", offset) == 0
+
+        offsets = node.coordinator.shard("g").offsets
+        assert 0 < offsets.read_per_s("g", "t", node.clock.now_ms()) <= 10
+        forget(offsets)
+        assert offsets.read_per_s("g", "t", node.clock.now_ms()) is None
+
+
+async def test_a_topic_grows_by_the_recent_records_of_all_its_partitions(tmp_path, monkeypatch):
+    monkeypatch.setattr(write_rates, "WRITES_S", 1000)
+    monkeypatch.setattr(write_rates, "MAX_PARTITIONS", 4)
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 4)
+        await create_topic(wire, "wide", 5)
+        for index, ages_s in enumerate(([2000] * 5 + [0] * 7, [0] * 3, [2000])):
+            for age_s in ages_s:
+                record = Record(0, node.clock.now_ms() - 1000 * age_s, None, b"")
+                await wire.ask(produce("t", encode_batch([record]), partition=index), 9)
+
+        activity = ClusterActivity(node.services, node.monitoring.diagnostics._own_activity(), include_health=False)
+        await activity.refresh()
+        names = ["wide", "unknown", "t", "t"]
+        assert await write_rates.find_write_rates(names, node.services, activity) == {"t": pytest.approx(0.01)}
+
+        with monkeypatch.context() as patch:
+            patch.setattr(activity, "silent", {2: "it doesn't answer"})
+            assert await write_rates.find_write_rates(names, node.services, activity) == {}
+
+        monkeypatch.setattr(activity, "record_times", lambda _: asyncio.sleep(0, {}))
+        assert await write_rates.find_write_rates(names, node.services, activity) == {}

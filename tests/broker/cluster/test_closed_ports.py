@@ -74,3 +74,12 @@ def test_a_member_is_refused_at_each_start_until_it_follows_the_advice(tmp_path)
         node.start()
         with Admin(new) as admin:
             assert [f"{each.host}:{each.port}" for each in admin.describe_cluster().nodes] == [new]
+
+
+@pytest.mark.parametrize(
+    ("former", "given"),
+    [(MAPPED, {"advertised.listener": "localhost:9092"}), (BOTH, {"advertised.listeners": "SSL://localhost:9092"})],
+)
+def test_a_new_listener_and_an_address_given_by_name_get_only_a_warning_on_loopback_too(former, given, caplog):
+    check(former | {"CLIENT": ("localhost", 9092)}, 9096, given, "127.0.0.1")
+    assert "unless it leads to port 9096" in caplog.text

@@ -339,3 +339,68 @@ def test_an_extra_is_needed_only_if_the_cluster_uses_it(extra, topic):
     members.apply(CreateTopic(name=topic, partitions=[NewPartition(assigned=[1])], configs=compacted))
     members.start(3, {}, without=extra)
     assert willing_nodes(members.image) == [1]
+
+
+def test_a_withdrawn_value_that_deletes_nothing_gives_way_to_the_oldest_members():
+    members = founded({"num.partitions": 2}, {"num.partitions": 3}, {}, {}, {"num.partitions": 5})
+    members.start(3, {"num.partitions": 5})
+    members.start(3, {})
+    assert members.texts("num.partitions")[3] == "5", "node 5 still states it"
+
+    members.about(UnregisterNode, 5)
+    assert members.texts("num.partitions") == ["2", "3", "2", "2"]
+
+
+def test_another_spelling_of_a_value_is_neither_an_edit_nor_overruled():
+    members = founded({"log.cleanup.policy": "compact"}, {"log.cleanup.policy": "compact,delete"})
+    members.about(UnregisterNode, 1)
+    members.start(2, {"log.cleanup.policy": "delete,compact"})
+    assert members.all_use({"log.cleanup.policy": "compact"})
+
+    members = founded({"log.cleanup.policy": "compact,delete"}, {"log.cleanup.policy": "delete,compact"})
+    assert not members.advice(1) + members.advice(2)
+
+
+def test_only_the_step_to_level_10_prefers_the_oldest_member():
+    members = founded({"num.partitions": 2}, {}, {})
+    members.start(2, {"num.partitions": 5})
+    members.apply(SetFeatureLevel(level=10))
+    assert members.texts("num.partitions") == ["2", "5", "5"]
+
+
+def test_a_value_for_all_nodes_ends_a_difference_and_one_for_a_single_node_makes_one():
+    members = founded({"message.max.bytes": 5000}, {"message.max.bytes": 6000})
+    for resource, text, differs in (("", "7000", False), ("2", "8000", True)):
+        configs = [NamedValue(name="message.max.bytes", value=text)]
+        members.apply(SetConfigs(resource_type=ResourceType.BROKER, name=resource, configs=configs))
+        assert any(differences.differing_values(members.image)) == differs
+
+
+def test_a_drain_concerns_no_other_node():
+    members = founded({}, {})
+    configs = [NamedValue(name="node.draining", value="true")]
+    members.apply(SetConfigs(resource_type=ResourceType.BROKER, name="2", configs=configs))
+    assert members.image.contenders == {}
+
+
+def test_each_node_reports_a_retention_that_was_set_for_another():
+    members = founded({}, {})
+    configs = [NamedValue(name=RETENTION, value="-1")]
+    members.apply(SetConfigs(resource_type=ResourceType.BROKER, name="2", configs=configs))
+    assert members.advice(1) == "to undo that, delete that config of broker 2 with an admin client"
+    assert not members.advice(2)
+
+
+@pytest.mark.parametrize(
+    ("former", "now", "is_reported"),
+    [(FOREVER, {}, True), (FOREVER, FOREVER, False), ({}, {}, False), (FOREVER, {"log.retention.bytes": 9}, False)],
+)
+def test_a_lost_limit_is_reported_only_beside_a_value_that_has_stayed_unasked(former, now, is_reported):
+    members = founded(former | {"log.retention.bytes": 5000, "num.partitions": 2})
+    settings = Settings.load(now)
+    for _ in range(2):  # a node registers again after each session
+        registration = RegisterNode(node_id=1, run_id=b"2" * 16, profile=profile_of(settings))
+        members.image.apply(members.image.applied_index + 1, registration)
+
+    adopt_settings(settings, members.image, 1)
+    assert len(list(differences.omissions(1, members.image, settings))) == is_reported

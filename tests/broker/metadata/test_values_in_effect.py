@@ -251,6 +251,8 @@ def test_a_value_for_one_node_replaces_a_default_but_nothing_given_that_keeps_mo
     assert silent.set(ALL_NODES, "-1").in_effect() == ["-1", "-1"]
     assert silent.set(ALL_NODES, "-1").set(ALL_NODES, None).in_effect() == [WEEK, WEEK]
     assert silent.set(2, "-1").set(2, "1000").in_effect() == ["1000", "1000"]
+    assert silent.set(ALL_NODES, "-1").set(2, "1000").in_effect() == ["-1", "-1"]
+    assert silent.start(2, None).start(3, None).in_effect() == ["1000", "1000", "1000"]
     assert silent.remove(2).in_effect() == [WEEK]
     assert State(RETENTION, "-1", 10).start(2, None).set(2, "1000").in_effect() == ["-1", "-1"]
 
@@ -266,3 +268,10 @@ def test_a_removal_at_level_9_sets_only_what_it_would_lower():
     assert state.remove(2).image.node_configs == {}
     assert state.set(ALL_NODES, "1000").remove(1).in_effect() == ["1000"]
     assert State("delete.topic.enable", "false", 9).start(2, "true").remove(1).image.node_configs == {}
+
+
+def test_a_value_that_this_version_cant_read_is_no_contender():
+    state = State(RETENTION, None, 10).start(2, None).set(2, "-1")
+    for texts, expected in ((("someday", "-1"), ["-1", "-1"]), (("someday",), [WEEK, "-1"])):
+        state.image.contenders = {RETENTION: texts}
+        assert state.in_effect() == expected

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from walrusmq import Admin
-from walrusmq.broker.data_folder import ForeignFolder
+from walrusmq.broker.data_folder import DATA_NAMES, RESTORING_NAME, ForeignFolder
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.listeners import WHO_GETS_IN, tls_setting
@@ -208,6 +208,18 @@ def test_brokers_whose_zookeepers_are_numbered_like_them_are_separate_clusters(m
     assert "a cluster of its own" in said(start("kafka0", "zk0", "zk1"))
     with pytest.raises(SettingError, match="may be shared with kafka0"):
         start("kafka0", "zk1")
+
+
+def test_a_zookeeper_is_a_brokers_own_only_if_it_alone_has_the_brokers_number(monkeypatch):
+    def start(broker_id, address):
+        listener = "PLAINTEXT://kafka2:9092"
+        return in_image(KAFKA_BROKER_ID=broker_id, KAFKA_ADVERTISED_LISTENERS=listener, KAFKA_ZOOKEEPER_CONNECT=address)
+
+    monkeypatch.setattr(zookeeper, "_exists", lambda name: name in ("kafka1", "zk2"))
+    assert "a cluster of its own" in said(start("1", "zk2:2181"))
+    for address in ("zk1:2181", "zk2:2181,zk3:2181"):
+        with pytest.raises(SettingError, match="may be shared with kafka1"):
+            start("1", address)
 
 
 def test_the_advice_on_separate_controllers_works_when_followed():
@@ -418,7 +430,13 @@ def test_a_read_only_mount_of_scripts_is_no_volume_for_the_data(root):
 
 @pytest.mark.parametrize(
     ("file", "expected"),
-    [("orders.json", "logs"), (".keep", "data"), ("meta.properties", "data"), ("old/node.json", "data")],
+    [
+        ("orders.json", "logs"),
+        (".keep", "data"),
+        ("meta.properties", "data"),
+        ("old/node.json", "data"),
+        ("old/meta.properties", "data"),
+    ],
 )
 def test_a_mount_with_samples_is_no_volume_for_the_data(root, file, expected):
     write_file(root / "data" / file)
@@ -428,6 +446,35 @@ def test_a_mount_with_samples_is_no_volume_for_the_data(root, file, expected):
 
     mount(root, "data", "kafka/data")
     assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/kafka/data"
+
+
+@pytest.mark.parametrize("own", [RESTORING_NAME, *sorted(DATA_NAMES)])
+def test_other_files_beside_a_nodes_own_dont_send_it_elsewhere(root, own):
+    write_file(root / "data" / "notes.txt")
+    write_file(root / "data" / own)
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/data"
+
+
+def test_a_read_only_volume_with_the_nodes_records_isnt_passed_over(root):
+    (root / "mounts").write_text(f"1 1 0:1 /volumes/records/_data {root}/data ro - ext4 /dev/sda rw\n")
+    write_file(root / "data" / "node.json", "{}")
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/data"
+
+
+def test_a_volume_at_kafkas_own_folder_is_for_the_records_whatever_else_it_has(root):
+    mount(root, "kafka/data")
+    write_file(root / "kafka/data" / "notes.txt")
+    assert in_image().data_dir == f"{root}/kafka/data"
+
+
+def test_a_mount_with_scripts_takes_no_records_from_a_chosen_folder(root, monkeypatch):
+    monkeypatch.setattr(image, "WURSTMEISTERS_FOLDER", f"{root}/kafka/data")
+    (root / "mounts").write_text(f"1 1 0:1 /volumes/scripts/_data {root}/kafka rw - ext4 /dev/sda rw\n")
+    write_file(root / "kafka" / "topics.sh")
+    assert in_image(WALRUS_DATA_DIR=f"{root}/mine").data_dir == f"{root}/mine"
+
+    write_file(root / "logs" / "node.json", "{}")
+    assert in_image(KAFKA_LOG_DIRS=f"{root}/logs").data_dir == f"{root}/logs"
 
 
 def test_a_read_only_volume_is_neither_chosen_nor_demanded(root):

@@ -206,3 +206,33 @@ def test_bitnamis_default_satisfies_a_source_that_asks_for_certificates(blank, s
     assert image_mixes.has_certificates(start(sources | blank))
     with pytest.raises(SettingError, match="client certificates"):
         start(sources | {"KAFKA_TLS_CLIENT_AUTH": "none"})
+
+
+@pytest.mark.parametrize(
+    "vital",
+    [
+        {"log.cleanup.policy": "compact"},
+        {"offsets.retention.minutes": "99999"},
+        {"delete.topic.enable": "false"},
+        {"unclean.leader.election.enable": "false"},
+        {"min.insync.replicas": "1"},
+        {"remote.storage.url": "file:///store"},
+        {"zookeeper.connect": "localhost:2181"},
+        ACLS,
+    ],
+)
+def test_a_named_folder_that_decides_on_data_the_cluster_or_access_never_gives_way(vital, start):
+    with pytest.raises(SettingError, match="asks for"):
+        start({"apache": LOGINS, "named": vital})
+
+
+def test_a_named_folder_gives_way_to_the_file_with_the_advertised_listener(start):
+    listening = {"listeners": "A://:9192", MAP: "A:PLAINTEXT"}
+    advertising = {"advertised.listeners": "A://localhost:9192"}
+    settings = start({"apache": listening, "named": OPEN | {"num.partitions": "2"}, "KAFKA_": advertising})
+    assert ([each.address.port for each in settings.client_listeners], settings.num_partitions) == ([9192], 1)
+
+
+def test_a_map_that_protects_another_sources_listener_is_no_mere_declaration(start):
+    with pytest.raises(SettingError, match="asks for"):
+        start({"KAFKA_": {MAP: "A:SASL_SSL"}, "KAFKA_CFG_": {"listeners": "A://:1", MAP: "A:PLAINTEXT"}})

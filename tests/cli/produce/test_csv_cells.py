@@ -16,9 +16,13 @@ MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
 REGION = {"type": "enum", "name": "Region", "symbols": ["EU", "NA"]}
 
 
-def stored(kind, cell, decimal=None, date_formats=(), zone=None, **more):
+def reader_for(kind, decimal=None, date_formats=(), zone=None, **more):
     schema = AvroSchema.parse(json.dumps({"type": "record", "name": "R", "fields": [{"name": "a", "type": kind}]}), {})
-    reader = CellReader(schema.field_forms(), decimal=decimal, date_formats=date_formats, zone=zone, **more)
+    return schema, CellReader(schema.field_forms(), decimal=decimal, date_formats=date_formats, zone=zone, **more)
+
+
+def stored(kind, cell, **options):
+    schema, reader = reader_for(kind, **options)
     return schema.decode(schema.encode(reader.read({"a": cell}), as_json=True), as_json=True)["a"]
 
 
@@ -160,3 +164,34 @@ def test_each_time_of_day_is_read_without_its_leading_zeros():
 def test_a_date_that_lacks_an_inner_zero_is_refused(cell, pattern):
     with pytest.raises(ValueError, match="too few digits"):
         stored(DATE, cell, date_formats=[pattern])
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "options", "notes"),
+    [
+        (DATE, "2020", {"date_formats": ["%Y", "%d/%m/%Y", "raw"]}, ["--date-format %d/%m/%Y"]),
+        (STAMP, "2020-07-01 12:00", {"zone": UTC}, []),
+        (STAMP, "2020-07-01T12:00Z", {"zone": UTC}, ["--time-zone had"]),
+        ("long", "1,23457E+11", {"decimal": ","}, ["Whole numbers"]),
+        ("long", "123", {"decimal": ","}, []),
+    ],
+)
+def test_the_closing_notes_name_unused_options_and_rounded_numbers(kind, cell, options, notes):
+    _, reader = reader_for(kind, **options)
+    reader.read({"a": cell})
+    assert [" ".join(note.split()[:2]) for note in reader.closing_notes()] == notes
+
+
+def test_a_thousands_mark_leaves_the_other_mark_to_decimals():
+    assert stored("double", "1.234", thousands=",") == 1.234
+    assert stored("double", "1,234", thousands=".") == 1.234
+    assert stored("int", "1.000", thousands=",") == 1
+
+    with pytest.raises(ValueError, match=r"add --decimal ',' for 1234\.5$"):
+        stored("double", "1 234,5", thousands=" ")
+    with pytest.raises(ValueError, match=r"isn't a whole number$"):
+        stored("int", "1.500", decimal=".")
+
+
+def test_a_fraction_of_a_second_gets_no_leading_zeros():
+    assert stored(TIME, "1230055", date_formats=["%H%M%S%f"]) == "12:30:05.500"

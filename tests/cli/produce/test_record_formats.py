@@ -22,6 +22,7 @@ from support.seeds import seeds
 from walrusmq.blocking import Admin
 from walrusmq.cli import main
 from walrusmq.cli.output.progress import BAR
+from walrusmq.cli.produce.csv_columns import advise_on_names
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
 
@@ -539,3 +540,33 @@ def test_an_option_that_has_no_effect_is_named(run, options: str, note: str) -> 
 
     (line,) = run(f"produce t -i t.csv {options}").err.splitlines()
     assert note in line
+
+
+@pytest.mark.parametrize(
+    ("data", "options", "last"),
+    [
+        (b"a,b\n1,2\n", {"renamed": (("a", "b"), ("b", "a"))}, {"b": "1", "a": "2"}),
+        (
+            b"a\n1,2\n",
+            {"renamed": (("a", "column_2"),), "is_ragged": True, "delimiter": ",", "header_line": 1},
+            {"column_2": "1", "column_2_2": "2"},
+        ),
+        (b'"a","b"\n"x",1,2\n"y",NA,4\n', {}, {"column_1": "y", "a": "NA", "b": "4"}),
+        (b'"a";"b"\n"x";1,5;2,5\n"y";3,5;4,5\n', {"delimiter": ";"}, {"column_1": "y", "a": "3,5", "b": "4,5"}),
+        (b"a,b,c;d\nx,y,z;w\n", {}, {"a": "x", "b": "y", "c;d": "z;w"}),
+        (b"a,b,c\nx;1,2;y,z\n", {}, {"a": "x;1", "b": "2;y", "c": "z"}),
+    ],
+)
+def test_each_cell_keeps_a_name_of_its_own(data, options, last) -> None:
+    assert json.loads(parse(data, CSV._replace(key_field=None, **options))[-1].value) == last
+
+
+def test_a_column_is_paired_with_a_field_only_if_no_other_field_is_spelt_alike() -> None:
+    assert advise_on_names(["Unit Price"], ["unit_price"]).endswith("--rename-column 'Unit Price=unit_price'")
+    assert advise_on_names(["Unit Price"], ["unit_price", "unitPrice"]).startswith("No column fills")
+    assert advise_on_names(["a", "b"], ["a"]) == advise_on_names(["a"], ["a", "b"]) == ""
+
+
+def test_skipping_the_last_line_has_an_effect(run) -> None:
+    Path("t.csv").write_text("a,b\n1,2\n3,4\n")
+    assert "no effect" not in run("produce t -i t.csv --skip-lines 3").err

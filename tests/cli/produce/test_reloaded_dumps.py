@@ -1,5 +1,6 @@
 """``produce`` says if a dump's records won't stay, or won't lie beside their keys' next ones."""
 
+import asyncio
 import json
 import shlex
 import time
@@ -60,4 +61,24 @@ def test_keys_that_meet_another_number_of_partitions_get_a_warning(walrus, load,
 def test_an_option_that_the_dump_overrules_is_named(load):
     options = ("--key", "k", "--header", "a=b")
     assert "no effect" not in load("t", [{}], *options)
-    assert load("t", [{"key": "own", "headers": {"c": "d"}}], *options).count("had no effect") == 2
+    assert load("t", [{"key": "own", "headers": {"c": "d"}}, {}], *options).count("had no effect") == 2
+    assert "no effect" not in load("t", [{"key": "own", "headers": {"c": "d"}}])
+    assert "no effect beside --partition" in load("t", [{}], "--repartition", "--partition", "0")
+
+
+def test_a_record_from_1970_is_old_and_one_without_a_time_isnt(walrus, load):
+    walrus.create_topic("t", retention_ms=86_400_000)
+    assert load("t", [{"timestamp": -1}, {}]) == ""
+    assert "Warning" in load("t", [{"timestamp": 0}])
+
+
+def test_a_retention_that_cant_be_read_counts_as_a_week(walrus, load, monkeypatch):
+    monkeypatch.setattr("walrusmq.cli.topics.setting_effects.readable_configs", lambda *_: asyncio.sleep(0, {}))
+    walrus.create_topic("t")
+    assert load("t", aged(6)) == ""
+    assert "can't be read, and it may soon" in load("t", aged(7))
+
+
+def test_empty_keys_may_lie_anywhere(walrus, load):
+    walrus.create_topic("t", partitions=2)
+    assert load("t", [{"key": "", "partition": index} for index in range(2)]) == ""

@@ -1,17 +1,22 @@
 """``topics purge``, and what ``topics list`` shows on a terminal."""
 
 import json
+import re
 import shlex
 import time
+from contextlib import ExitStack
 
 import confluent_kafka
 import pytest
 
+import walrusmq
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
 from walrusmq.cli.topics import command
-from walrusmq.client import BrokerError
+from walrusmq.cli.topics.old_records import find_end_of_old
+from walrusmq.client import BrokerError, TopicPartition
 from walrusmq.client.network.connection import Connection
+from walrusmq.client.offsets.counting import Span
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker, Cluster
 
@@ -139,6 +144,50 @@ def test_a_purge_names_a_lagging_group_and_its_advice_saves_the_kept_records(run
     assert main(shlex.split(asked.split("`")[1])[1:]) == 0
     with Admin(walrus.bootstrap_servers) as admin:
         assert admin.group_offsets("lagging") == {("t", 0): 2}
+
+
+def test_a_purge_names_each_transaction_that_it_cuts_and_no_other(run, walrus, monkeypatch):
+    async def refuse(_):
+        raise BrokerError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "listing transactions")
+
+    run("topics create t --partitions 2")
+    with ExitStack() as stack:
+        for name, topic, partition in (("first", "t", 0), ("second", "t", 1), ("elsewhere", "u", 0)):
+            producer = stack.enter_context(Producer(walrus.bootstrap_servers, transactional_id=name))
+            stack.enter_context(producer.transaction())
+            producer.send(topic, "open", partition=partition)
+            producer.send("u", "open", partition=0)
+
+        assert re.findall(r"Wait until (\w+) has", run("topics purge t", code=1)) == ["first", "second"]
+
+        monkeypatch.setattr(walrusmq.Admin, "list_transactions", refuse)
+        assert "It can't be named" in run("topics purge t", code=1)
+
+
+def test_a_purge_names_only_the_partitions_where_a_group_or_a_queue_is_behind(run, walrus):
+    run("topics create t --partitions 3")
+    for partition in range(2):
+        run(f"produce t a --partition {partition}")
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.reset_group("g", {TopicPartition("t", index): offset for index, offset in enumerate((1, 0, 0))})
+        admin.reset_share_group("queue", "earliest", "t")
+
+    asked = run("topics purge t", code=1)
+    assert "groups reset g --topic t:1 --to earliest" in asked
+    assert "Share group queue loses unfinished jobs in t-0, t-1." in asked
+    assert "reset queue" not in asked
+
+
+@pytest.mark.parametrize(("start", "end", "expected"), [(0, 4, 2), (0, 1, 1), (3, 4, 4)])
+async def test_old_records_end_at_the_very_time_and_within_their_span(walrus, start, end, expected):
+    async with walrusmq.Producer(walrus.bootstrap_servers) as producer:
+        for time_ms in (0, 999, 1000, 5, 6):
+            await producer.enqueue("t", b"", partition=0, timestamp_ms=time_ms)
+        await producer.flush()
+
+    async with walrusmq.Admin(walrus.bootstrap_servers) as admin:
+        span = Span(TopicPartition("t", 0), start, end)
+        assert await find_end_of_old(admin._cluster, span, looked_up=start, before_ms=1000) == expected
 
 
 def test_the_registrys_topic_can_be_neither_purged_nor_given_a_policy_that_stops_it(run):

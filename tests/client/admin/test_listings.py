@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from support.metadata.made_up_images import image_with
 from support.nodes.embedded import Wire, running_node
 from support.nodes.embedded_clusters import leading
 from support.nodes.live_events import get
@@ -14,8 +15,10 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.activity import cluster_activity
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.activity.unreported import find_unreported
 from walrusmq.broker.coordination import shards
 from walrusmq.broker.coordination.listing import ShardListing
+from walrusmq.broker.gateway.by_name import MAX_LISTING_ROUNDS
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.cli import main
@@ -23,7 +26,11 @@ from walrusmq.client import Acl, Admin, BrokerError, Producer
 from walrusmq.client.admin import listings
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.coverage import MAX_SHARDS, Coverage, ListedShards
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse, LedPartitions
 from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+from walrusmq.runtime.timing.time_slicer import run_to_end
+from walrusmq.segments.leader.partition import Partition
 
 
 def dodge(
@@ -88,6 +95,9 @@ async def test_a_shard_that_no_node_has_listed_is_asked_for_again(
             assert sorted(group.group_id for group in (await wire.ask(ListGroupsRequest(), 0)).groups) == ["a", "b"]
             assert (await wire.ask(ListGroupsRequest(include_shards=True), 5)).shards.indexes == [0, 1]
             assert (await wire.ask(ListGroupsRequest(), 5)).shards == ListedShards()
+
+            dodge(monkeypatch, nodes, ForwardingContext, "ask", rounds=MAX_LISTING_ROUNDS)
+            assert (await wire.ask(ListGroupsRequest(), 5)).error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
         name_no_shards(monkeypatch)
         dodge(monkeypatch, nodes, Cluster, "ask_node", rounds=2)
@@ -201,3 +211,55 @@ async def test_a_user_who_cant_check_a_listing_still_gets_it(tmp_path: Path, mon
         name_no_shards(monkeypatch)
         listing = await listings.list_available(admin, listings.GROUPS)
         assert (list(listing.entries), listing.gap, listing.is_checked) == (["g"], "", False)
+
+
+async def test_a_shard_counts_as_listed_only_if_it_is_loaded_and_surely_still_here(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        own = nodes[1].coordinator.shards
+        assert (await wire.ask(ListGroupsRequest(), 5)).shards == ListedShards()
+
+        for doubt in ("may_be_deposed", "may_have_moved"):
+            with monkeypatch.context() as patch:
+                patch.setattr(Partition, doubt, property(lambda partition: partition.index == 0))
+                assert (await wire.ask(ListGroupsRequest(include_shards=True), 5)).shards.indexes == [1]
+
+        with monkeypatch.context() as patch:
+            patch.setattr(shards, "LOAD_WAIT_S", 0)
+            patch.setattr(own._ownerships[0], "shard", None)
+            assert own.is_busy
+            assert (await wire.ask(ListGroupsRequest(), 5)).error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+
+        listing = ShardListing(own)
+        async for shard in listing:
+            if shard.index == 0:
+                await move(nodes, 2)
+        assert listing.covered.indexes == [1]
+
+
+async def test_a_patient_listing_asks_again_and_gives_up_in_time(tmp_path: Path, monkeypatch) -> None:
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("t")
+        await admin.reset_group("g", "earliest", "t")
+
+        monkeypatch.setattr(node.coordinator.shards, "is_up_to_date", lambda shard: shard.index > 0)
+        monkeypatch.setattr(listings, "PATIENCE_S", 0.05)
+        assert "no coordinator answers for 1 of" in (await listings.list_available(admin, listings.GROUPS)).gap
+
+
+def test_reports_lack_the_shards_and_the_used_partitions_that_none_of_them_names() -> None:
+    def lacking(image, *listed: ListedShards, used=()) -> tuple[list[int], list[int]]:
+        topic = image.topics_by_name[OFFSETS_TOPIC] = image.topics_by_name["t"]
+        reports = [DescribeActivityResponse(group_shards=each) for each in listed]
+        for report in reports:
+            report.partitions = LedPartitions(topic_ids=[topic.id], indexes=[0])
+
+        found = run_to_end(find_unreported(image, reports, [(topic.id, index) for index in used]))
+        return [index for _, index in found.group_shards], sorted(index for _, index in found.partitions)
+
+    first = ListedShards(count=3, indexes=[0])
+    assert lacking(image_with(partitions=3), first, used=[0, 2]) == ([1, 2], [2])
+    assert lacking(image_with(partitions=3, sealed=[(1,)]), first, ListedShards()) == ([], [1, 2])
+    assert lacking(image_with(partitions=2), ListedShards(count=0)) == ([0, 1], [])
+    assert lacking(image_with(dead=[1]), ListedShards()) == ([0], [])

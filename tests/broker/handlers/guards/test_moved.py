@@ -20,18 +20,28 @@ from walrusmq.broker.gateway.stale_reads import StaleReads
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.guards import moved
 from walrusmq.broker.handlers.guards.after_moves import AFTER_MOVE, AsIs
+from walrusmq.broker.handlers.guards.moved_parts import is_refused
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.server.handling import SHORT_ELEMENTS
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
-from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.messages.delete_records import (
+    DeleteRecordsPartition,
+    DeleteRecordsPartitionResult,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+    DeleteRecordsTopicResult,
+)
 from walrusmq.protocol.messages.describe_producers import TopicRequest
 from walrusmq.protocol.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequestGroup
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from walrusmq.protocol.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 APIS = {API_BY_KEY[key].name: API_BY_KEY[key] for key in HANDLER_MODULES}
 LEAVING = {"group_id": "b", "member_id": "m", "member_epoch": -1}
@@ -209,3 +219,67 @@ async def test_our_consumer_leaves_after_a_move_even_if_nothing_is_forwarded(tmp
             await move(nodes, 2)
         assert not (await admin.describe_group("d")).members
         assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
+
+
+async def test_only_a_healthy_node_forwards_and_only_what_a_client_wouldnt_take_elsewhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        former = nodes[1]
+        await move(nodes, 2)
+
+        static_leave = APIS["ConsumerGroupHeartbeat"].request(**LEAVING | {"member_epoch": -2}, instance_id="i")
+        assert (await wire.ask(static_leave, 1)).error_code != ErrorCode.NOT_COORDINATOR
+        assert await commit(wire, "b", 5, member_id="m", generation_id_or_member_epoch=0) != ErrorCode.NOT_COORDINATOR
+
+        with monkeypatch.context() as patch:
+            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
+
+        with monkeypatch.context() as patch:
+            own = former.store.resources.lease
+            patch.setattr(type(own), "is_valid", property(lambda lease: lease is not own))
+            assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
+
+        with monkeypatch.context() as patch:
+            patch.setattr(type(former.image), "has_leader", lambda *_: False)
+            assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
+        assert former.metrics.forwarded == {("ConsumerGroupHeartbeat",): 1, ("OffsetCommit",): 1}
+
+        monkeypatch.setattr(StaleReads, "has_room", lambda *_: False)
+        former.led.moves.begin_redirecting()
+        assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
+
+        await introduce(wire, "librdkafka")
+        assert (await wire.ask(static_leave, 1)).error_code == ErrorCode.NOT_COORDINATOR
+        wire.send(OffsetFetchRequest(group_id="b"), 7)
+        assert await wire.is_closed_by_peer()
+
+
+async def test_a_connection_is_sent_away_for_each_shard_by_itself(tmp_path: Path) -> None:
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        members = {group: await stable_member(wire, group, session_timeout_ms=600_000) for group in "ab"}
+
+        async def is_forwarded(group: str) -> bool:
+            named = {"member_id": members[group].member_id, "generation_id_or_member_epoch": members[group].generation}
+            return not await commit(wire, group, 5, **named)
+
+        await move(nodes, 2)
+        assert [await members[group].heartbeat(wire) for group in "ba"] == [ErrorCode.NOT_COORDINATOR, 0]
+        await move(nodes, 2, index=1)
+        assert [await is_forwarded(group) for group in "ab"] == [True, False]
+
+        assert await members["a"].heartbeat(wire) == ErrorCode.NOT_COORDINATOR
+        assert [await is_forwarded(group) for group in "ab"] == [False, False]
+
+
+@pytest.mark.parametrize("count", [1, SHORT_ELEMENTS + 1])
+def test_a_refusal_is_found_in_the_last_part_of_a_response(count: int) -> None:
+    def is_refusal(code: ErrorCode) -> bool:
+        parts = [DeleteRecordsPartitionResult() for _ in range(count)]
+        parts[-1].error_code = code
+        topics = [DeleteRecordsTopicResult(), DeleteRecordsTopicResult(partitions=parts)]
+        return run_to_end(is_refused(DeleteRecordsRequest(), DeleteRecordsResponse(topics=topics)))
+
+    expected = {"NOT_COORDINATOR", "NOT_LEADER_OR_FOLLOWER", "COORDINATOR_LOAD_IN_PROGRESS"}
+    assert {code.name for code in ErrorCode if is_refusal(code)} == expected
