@@ -4,7 +4,7 @@ Each entry's *sum* continues the sum of the entry before it over the bytes betwe
 from verified batches. So if the bytes on disk lead from one sum to a later one, they are those batches. If they don't,
 that proves nothing, and the batches are checked one by one. A missing or wrong sum therefore costs only time.
 
-Appends and compaction compute the sums. In any other log, the first reader fills them in for the next.
+Appends and compaction compute the sums. In any other log of tiny batches, the first reader fills them in for the next.
 """
 
 from __future__ import annotations
@@ -15,10 +15,12 @@ from collections.abc import Iterator
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.scan import Read
 from walrusmq.segments.log.indexes import NO_SUM, OffsetIndex
-from walrusmq.segments.log.scanner import LogPlace, read_from, scan_log, skim_block, small_batch_at
+from walrusmq.segments.log.scanner import SMALL_BATCH_BYTES, LogPlace, read_from, scan_log, skim_block, small_batch_at
 
 SUM_BLOCK_BYTES = 512 << 10
 """How much is read at once. That spans two entries even in the thinned index of a segment of 1 GB."""
+TINY_BATCH_BYTES = 2 << 10
+"""If the batches are larger on average, filling in sums costs the first reader more than it saves the next."""
 
 
 def follow_sums(
@@ -31,12 +33,15 @@ def follow_sums(
     positions = index.positions
     offset, position = index.lookup_position(position)
     first = bisect_right(positions, position)
+    excess_bytes = 0  # by which the batches that were checked one by one exceed the tiny size
 
     while (stop := bisect_right(positions, min(end, position + SUM_BLOCK_BYTES))) > first:
         end_offset, block_end = index.entry(stop - 1)
         if end_offset > place.end_offset or (index.sums[first] == NO_SUM and not place.is_plain):
             return
         if (header := small_batch_at(read, position, end)) is None:
+            return
+        if index.sums[first] == NO_SUM and header.size_bytes > TINY_BATCH_BYTES:
             return
 
         block = read(block_end - position, position)
@@ -56,6 +61,10 @@ def follow_sums(
                     return
                 offset, at = index.entry(entry)
                 yield at, offset, batches
+
+                excess_bytes += len(data) - batches * TINY_BATCH_BYTES if batches else 0
+                if excess_bytes > SMALL_BATCH_BYTES:
+                    return
 
         offset = end_offset
         position = block_end
