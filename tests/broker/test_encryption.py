@@ -32,6 +32,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.tls.certificate import read_certificate
 from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
 from walrusmq.runtime.tls.handshakes import TlsDialer
 
@@ -344,6 +345,10 @@ async def test_without_a_ca_a_node_trusts_a_renewed_certificate_but_no_other_key
         expired = SimpleNamespace(not_after_s=1)  # no node would start with such a certificate
         monkeypatch.setattr("walrusmq.runtime.tls.handshakes.read_certificate", lambda _: expired)
         with pytest.raises(OSError, match="it has expired"):
+            await dialer.connect(HangUp(), *node.addresses["SSL"])
+
+        monkeypatch.setattr("walrusmq.runtime.tls.handshakes.read_certificate", lambda der: read_certificate(der[:9]))
+        with pytest.raises(OSError, match="it can't be read"):
             await dialer.connect(HangUp(), *node.addresses["SSL"])
 
     async with running_node(tmp_path / "other", **ONE_PORT, **files(issue(made, "other"))) as node:

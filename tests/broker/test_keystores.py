@@ -4,10 +4,16 @@ import re
 import shutil
 import subprocess
 import tempfile
+import warnings
 from pathlib import Path
 
 import pytest
-from support.nodes.tls import trusting, write_store
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import dsa
+from cryptography.hazmat.primitives.serialization import pkcs12
+from cryptography.utils import CryptographyDeprecationWarning
+from support.nodes.tls import issue, trusting, write_store
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.server.encryption import Encryption
@@ -17,7 +23,7 @@ from walrusmq.cli.connecting.client_properties import read_client_properties
 from walrusmq.cli.connecting.credentials import tls_context_of
 from walrusmq.client import Admin
 from walrusmq.kafka_images.settings import protection
-from walrusmq.runtime.tls import credentials
+from walrusmq.runtime.tls import credentials, keystores
 from walrusmq.runtime.tls.credentials import BadCredentials, TlsOptions, load, own_refusal, with_present_cas
 
 FROM_FILES = {
@@ -174,3 +180,69 @@ def test_a_dsa_key_is_not_blamed_on_the_password_and_the_advice_works():
     with pytest.raises(BadCredentials, match=r"DSA.* -keyalg RSA"):
         load_new("DSA")
     assert load_new("RSA").own_certificate
+
+
+def certificate_in(path):
+    return x509.load_pem_x509_certificate(path.read_bytes())
+
+
+def test_a_file_of_cas_lasts_until_its_last_one_expires(made):
+    expired = issue(made, "expired", days=(-9, -1)).certificate
+    future = issue(made, "future", days=(1, 9)).certificate
+    with pytest.raises(BadCredentials, match="expired"):
+        credentials.check_authorities(str(expired), None)
+
+    Path("both.pem").write_bytes(expired.read_bytes() + future.read_bytes())
+    credentials.check_authorities("both.pem", None)
+    loaded = load(TlsOptions("keys.jks", None, "sesame", "both.pem"))
+    assert loaded.expiries_s["both.pem"] == certificate_in(future).not_valid_after_utc.timestamp()
+
+
+@pytest.mark.parametrize(
+    ("alias", "password", "is_trusted", "is_warned"),
+    [
+        (b"root", "pw", True, True),
+        (b"root", None, True, False),
+        (b"CN=root", "pw", False, False),
+        (None, "pw", False, False),
+    ],
+)
+def test_a_ca_beside_a_key_is_trusted_only_under_an_alias(made, caplog, alias, password, is_trusted, is_warned):
+    key = serialization.load_pem_private_key(made.node.key.read_bytes(), None)
+    own = certificate_in(made.node.certificate)
+    ca = certificate_in(made.ca)
+    lock = serialization.BestAvailableEncryption(password.encode()) if password else serialization.NoEncryption()
+    store = pkcs12.serialize_key_and_certificates(b"own", key, own, [pkcs12.PKCS12Certificate(ca, alias)], lock)
+
+    trusted = x509.load_pem_x509_certificates(keystores.trusted_certificates("both.p12", store, password))
+    assert trusted == ([own, ca] if is_trusted else [own])
+    assert ("the named CAs in both.p12 are trusted" in caplog.text) == is_warned
+
+
+def test_only_a_store_with_encrypted_certificates_before_its_key_counts_as_openssls():
+    certificates, key = keystores._ENCRYPTED_DATA, keystores._KEY_BAG
+    stores = [certificates + key, key + certificates, key, certificates]
+    assert list(map(keystores._is_from_openssl, stores)) == [True, False, False, False]
+
+
+@pytest.mark.filterwarnings("ignore:DSA is deprecated")
+def test_a_readable_dsa_key_is_refused_with_advice(made):
+    key = dsa.generate_private_key(1024)
+    model = certificate_in(made.node.certificate)
+    dates = model.not_valid_before_utc, model.not_valid_after_utc
+    own = x509.CertificateBuilder(model.subject, model.subject, key.public_key(), 1, *dates).sign(key, hashes.SHA256())
+    store = pkcs12.serialize_key_and_certificates(b"own", key, own, None, serialization.NoEncryption())
+
+    with pytest.raises(keystores.BadStore, match=r"has a DSA key.* -keyalg RSA"):
+        keystores.key_and_chain(store, None, "new")
+
+
+@pytest.mark.filterwarnings("error")
+def test_an_odd_certificate_causes_no_warning_and_is_not_blamed_on_the_password(monkeypatch):
+    def complain(*_):
+        warnings.warn("Parsed a serial number which wasn't positive", CryptographyDeprecationWarning, stacklevel=1)
+        raise ValueError('error parsing asn1 value: ParseError { location: ["Certificate::tbs_cert"] }')
+
+    monkeypatch.setattr(pkcs12, "load_pkcs12", complain)
+    with pytest.raises(BadCredentials, match="has a certificate that can't be read"):
+        credentials.check_authorities("trust.jks", "barley")

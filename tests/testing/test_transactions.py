@@ -6,13 +6,18 @@ import contextlib
 from collections.abc import Iterator
 
 import pytest
+from support.nodes.embedded import running_node
 from support.timing.long_leases import LONG_LEASES
 
+from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
+from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.client import BrokerError, Fenced, OutcomeUnknown, TransactionAborted, TransactionTimedOut
 from walrusmq.client.producer import transaction_requests
+from walrusmq.protocol.errors import NotCoordinator
 from walrusmq.testing import Broker, Cluster
 from walrusmq.testing.existing import ExistingBroker
+from walrusmq.testing.state.transactions import transactions_in
 
 
 @pytest.fixture(scope="module", params=[Broker, Cluster])
@@ -174,3 +179,17 @@ def test_a_group_with_the_new_protocol_is_shown_and_disrupted(kit: Broker | Clus
         kit.wait_for(lambda: consumer._client._member.generation > epoch)
         kit.expire_session(member)
         kit.wait_for(lambda: lost and len(consumer.assignment()) == 2)
+
+
+async def test_a_shard_that_has_moved_while_it_was_listed_doesnt_count_as_empty(tmp_path, monkeypatch) -> None:
+    async with (
+        running_node(tmp_path, transaction_state_log_num_partitions=1) as node,
+        client.Producer(node.bootstrap_servers, transactional_id="x"),
+    ):
+        shard = node.led.find(TRANSACTIONS_TOPIC, 0, -1)
+        assert await transactions_in(node.services, shard) == {"x": "Empty"}
+
+        with monkeypatch.context() as moved:
+            moved.setattr(type(shard), "is_gone", True)
+            with pytest.raises(NotCoordinator):
+                await transactions_in(node.services, shard)

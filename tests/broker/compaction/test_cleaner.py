@@ -527,3 +527,15 @@ async def test_a_single_node_compacts_the_intact_batches_of_a_damaged_log(
         await until(lambda: node.metrics.compactions)
         assert await contents(wire) == [(2, "k", "3")]
     assert "0000000001.log (t) is damaged" in caplog.text
+
+
+async def test_a_round_frees_its_keys_in_steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    newest = compaction_rounds.NewestOffsets()
+    monkeypatch.setattr(compaction_rounds, "NewestOffsets", lambda _: newest)
+
+    async with a_node(tmp_path, log_cleaner_backoff_ms=600_000) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        await put_keyed(wire, ("k", "1"), ("k", "2"))
+        await seal(node)
+        await node.partitions.cleaner.compact_all()
+        await until(lambda: not newest._shards)

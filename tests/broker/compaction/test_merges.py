@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import struct
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import ErrorCode, NotEnoughReplicas
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.protocol.records.crc import crc32c
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch, offset_for_timestamp
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.sealed import merging
@@ -267,3 +269,19 @@ async def test_an_old_piece_mends_a_merged_log_and_revives_no_deleted_key(tmp_pa
             shutil.copy(path, whole.parent)
         flip(whole, BATCH_BYTES + 66)
         assert await nodes.read() == expected
+
+
+@pytest.mark.parametrize("level", [9, 10])
+async def test_a_merged_log_gets_a_file_of_sums_from_level_10_on(tmp_path, monkeypatch, level):
+    monkeypatch.setattr("walrusmq.segments.log.index_files.SMALL_REST_BYTES", 0)
+    monkeypatch.setattr("walrusmq.segments.log.indexes.INDEX_INTERVAL_BYTES", BATCH_BYTES)
+
+    async with replicated_topic(tmp_path, 1, **BY_HAND, feature_level_max=level) as nodes:
+        await nodes.create(1, cleanup_policy="compact")
+        await seal_each(nodes, b"abcd")
+        assert await merge(nodes) == [(3, 0, 3), (4, 3, 4)]
+
+        sums = [(content(path), content(path.with_suffix(".log"))) for path in tmp_path.rglob("*.sums")]
+        assert len(sums) == (level == 10)
+        for stored, log in sums:
+            assert stored == struct.pack("<II", crc32c(log[:BATCH_BYTES]), crc32c(log[: 2 * BATCH_BYTES]))

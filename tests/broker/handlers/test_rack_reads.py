@@ -306,3 +306,9 @@ async def test_the_leader_serves_everybody_while_reads_from_followers_are_off(
         await nodes.put(b"first")
         assert found_in(await ask(nodes, LEADER, 0)) == [(0, b"first")]
         assert (await ask(nodes, NEAR, 0)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+async def test_a_consumer_that_has_caught_up_with_the_leader_is_referred_too(nodes: Nodes) -> None:
+    async with await Wire.to(nodes[LEADER]) as wire:
+        await wire.ask(fetch("t", 0), 12)
+        assert referral_of(only_partition(await wire.ask(fetch_in_rack(1, max_wait_ms=0), 12))) == NEAR

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 
 import pytest
 from support.clients.own import fill, read_records
-from support.waiting import eventually, until
+from support.waiting import PATIENCE_S, eventually, until
 
 from walrusmq import blocking
 from walrusmq.client import Admin, Closed, Consumer, Producer, Record, TopicPartition
@@ -413,3 +413,46 @@ def test_threads_may_start_one_client_together(bootstrap, topic):
     with ThreadPoolExecutor(4) as threads:
         assert list(threads.map(start, range(4))) == [None] * 4
     consumer.close()
+
+
+def test_a_second_start_waits_for_the_first_unless_it_comes_from_a_listener(bootstrap, topic):
+    asyncio.run(fill(bootstrap, topic, 0))
+    second = threading.Thread(target=lambda: consumer.start())
+    has_waited = []
+    starts = []
+
+    def on_assigned(partitions):
+        consumer.start()
+        second.start()
+        second.join(0.05)
+        has_waited.append(second.is_alive())
+
+    async def start_slowly():
+        starts.append(await Consumer.start(consumer._client))
+        await until(lambda: has_waited)
+
+    consumer = blocking.Consumer(bootstrap, topic, group=topic, on_assigned=on_assigned)
+    consumer._client.start = start_slowly
+    with consumer:
+        second.join(PATIENCE_S)
+        assert (has_waited, second.is_alive(), len(starts)) == ([True], False, 1)
+
+
+def test_a_blocking_consumer_waits_out_a_named_error(bootstrap, topic):
+    asyncio.run(fill(bootstrap, topic, 1))
+    divisors = [1, 0]
+
+    with blocking.Consumer(bootstrap, topic) as consumer:
+        consumer.process(lambda record: 1 / divisors.pop(), outage_errors=ZeroDivisionError, until="end")
+    assert not divisors
+
+
+def test_a_blocking_process_leaves_no_thread_behind_even_if_its_error_is_kept(bootstrap, topic):
+    asyncio.run(fill(bootstrap, topic, 1))
+
+    def handle(record):
+        raise LookupError(threading.current_thread())
+
+    with blocking.Consumer(bootstrap, topic) as consumer, pytest.raises(LookupError) as caught:
+        consumer.process(handle)
+    eventually(lambda: not caught.value.args[0].is_alive())

@@ -19,11 +19,14 @@ class Bench:
     def __init__(self):
         self.now_s = 0
         self.timers, self.ready, self.numbers = [], [], count()
-        self.positions = [Position(TopicPartition("t", number), b"", 0, 0) for number in range(2)]
+        self.positions = [Position(TopicPartition("t", number), b"", 0, 0) for number in range(3)]
         self.attempts = Attempts(None, None, None, None, retries=2, outage_errors=(), dead_letters=object())
 
     def call_later(self, delay_s, *call):
         heapq.heappush(self.timers, (self.now_s + delay_s, next(self.numbers), call))
+
+    def call_soon(self, *call):
+        self.call_later(0, *call)
 
     def wait(self, seconds):
         """Return the jobs that have become ready."""
@@ -124,3 +127,64 @@ def test_an_outage_leaves_no_timer_behind_a_moved_partition(bench):
     bench.positions[0].seek(0)
 
     assert (bench.wait(0.1), bench.timers) == ([], [])
+
+
+@pytest.mark.parametrize("outcome", [Outcome.HANDLED, Outcome.GIVEN_UP, Outcome.FAILED, Outcome.VOID, Outcome.OUTAGE])
+def test_an_outage_ends_once_one_of_its_own_records_gets_any_verdict(bench, outcome):
+    probe, other = bench.end(bench.jobs(2), Outcome.OUTAGE)
+    bench.end(bench.jobs(1), Outcome.HANDLED)
+    assert bench.wait(0.1) == [probe]
+
+    bench.end([probe], outcome)
+    assert bench.wait(0) == {Outcome.VOID: [probe], Outcome.OUTAGE: []}.get(outcome, [other])
+
+
+def test_an_earlier_outage_neither_ends_nor_hurries_the_next(bench):
+    bench.end(bench.jobs(2), Outcome.OUTAGE)
+    retried = bench.end(bench.wait(0.1), Outcome.FAILED)
+    assert len(bench.wait(0.15)) == 2
+
+    jobs = bench.end(bench.jobs(2), Outcome.OUTAGE)
+    bench.end(retried, Outcome.HANDLED)
+    assert (bench.wait(0.09), bench.wait(0.01)) == ([], jobs[:1])
+
+
+def test_an_outage_is_over_when_no_partition_has_a_waiting_record(bench, caplog):
+    for partition, waiting in enumerate([1, 2, 1]):
+        bench.end(bench.jobs(waiting, partition), Outcome.OUTAGE)
+
+    for probe, lines in zip(bench.wait(0.1), [0, 1, 1], strict=True):
+        bench.end([probe], Outcome.HANDLED)
+        assert caplog.text.count("carries on") == lines
+
+
+def test_a_slow_probe_doesnt_shorten_the_pauses_again(bench):
+    jobs = bench.end(bench.jobs(1), Outcome.OUTAGE)
+    bench.end(bench.wait(1), Outcome.OUTAGE)
+
+    assert (bench.wait(0.49), bench.wait(0.01)) == ([], jobs)
+
+
+@pytest.mark.parametrize("pause_s", [0, 1])
+def test_after_a_seek_an_outage_tries_the_new_records(bench, pause_s):
+    bench.end(bench.jobs(3), Outcome.OUTAGE)
+    bench.positions[0].seek(0)
+    bench.wait(pause_s)
+
+    assert bench.end(bench.jobs(1), Outcome.OUTAGE) == bench.wait(0.1)
+
+
+def test_a_dead_letter_that_had_no_place_takes_none_away(bench):
+    early = bench.fail_twice(bench.jobs(8))
+    bench.end(early, Outcome.GIVEN_UP)
+
+    jobs = bench.jobs(3)
+    assert bench.fail_twice(jobs) == jobs[:2]
+
+
+@pytest.mark.parametrize("outcome", [Outcome.VOID, Outcome.OUTAGE])
+def test_attempts_that_say_nothing_about_their_records_dont_count_as_failures(bench, outcome):
+    others = bench.end(bench.jobs(30, partition=1), outcome)
+    others[0].position.seek(0)
+
+    assert len(bench.fail_twice(bench.jobs(10))) == 10

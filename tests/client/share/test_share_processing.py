@@ -8,9 +8,11 @@ import subprocess
 import sys
 import threading
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 from support.clients.kit import send_each
+from support.clients.offline import elapsed_s, in_client_time
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, Producer, ShareConsumer, blocking
@@ -18,7 +20,7 @@ from walrusmq.client import ClientError, process_calls
 from walrusmq.client.share import processing as share_processing
 from walrusmq.client.share import session
 from walrusmq.client.share.group_configs import ShareConfigs
-from walrusmq.client.share.processing import Rules
+from walrusmq.client.share.processing import HUNG_S, Rules, Worker
 from walrusmq.client.share.session import ShareSession
 
 QUICK = {"retry_delay_ms": 0, "idle_timeout_ms": 1}
@@ -435,3 +437,52 @@ worker.accept(worker.getone())
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=PROCESS_PATIENCE_S)
     assert walrus.lag("g") == 0
+
+
+@pytest.mark.parametrize("way", ["close", "cancel", "stop"])
+async def test_a_last_delivery_that_fails_just_before_the_end_counts_only_after_a_stop(walrus, way, caplog):
+    await configure(walrus, "share.delivery.count.limit", "2")
+    send_each(walrus, "jobs", "a")
+
+    async def handle(job):
+        if job.delivery_count == 2:
+            (call,) = consumer._calls.running
+            endings = {"close": call.stop_to_close, "cancel": processing.cancel, "stop": consumer.stop_processing}
+            asyncio.get_running_loop().call_soon(endings[way])
+        raise ConnectionError
+
+    async with worker(walrus) as consumer:
+        processing = asyncio.create_task(consumer.process(handle, retry_delay_ms=0))
+        await asyncio.wait([processing])
+
+    is_excused = way != "stop"
+    assert (walrus.lag("g"), caplog.text.count("failed as the worker stopped")) == (is_excused, is_excused)
+    assert caplog.text.count("failed in delivery") == 2 - is_excused
+
+
+@pytest.mark.parametrize("event", ["handler ends", "stop", "failure"])
+@pytest.mark.parametrize(("event_s", "lines"), [(1, 0), (4, 1), (HUNG_S + 1, 2)])
+@in_client_time
+async def test_a_last_delivery_waits_for_a_handler_and_logs_only_a_long_wait(event, event_s, lines, caplog):
+    wakeup = asyncio.Event()
+    fetcher = SimpleNamespace(failure=None, wakeup=wakeup, notify=wakeup.set)
+    call = Worker(fetcher, None, Rules.of(2, 0, 0, 0), idle_s=0, has_threads=False)
+    call._running["a handler"] = "a job"
+    call._name_running = lambda: "a job"
+    waiting = asyncio.create_task(call._make_way())
+    await asyncio.wait([waiting], timeout=event_s)
+
+    if event == "handler ends":
+        call._running.clear()
+    elif event == "stop":
+        call.stop()
+    else:
+        fetcher.failure = ClientError()
+    wakeup.set()
+    wakeup.clear()
+
+    await waiting
+    assert elapsed_s() == min(event_s, HUNG_S)
+
+    await asyncio.sleep(9)
+    assert len(caplog.messages) == lines

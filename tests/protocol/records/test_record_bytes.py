@@ -152,3 +152,11 @@ def test_a_walk_pauses_within_records_and_within_headers(forge: Forge) -> None:
         pauses.clear()
         assert len(list(walk(records, header, lambda: pauses.append(None)))) == count
         assert len(pauses) > 10
+
+
+def test_changing_the_base_timestamp_of_a_long_batch_has_pauses() -> None:
+    header, records = unpack(encode_batch([Record(offset, T0, None, None) for offset in range(100)]))
+    pauses: list[None] = []
+
+    rebase_timestamps(records, header, 0, lambda: pauses.append(None))
+    assert len(pauses) == 4

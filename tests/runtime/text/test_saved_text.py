@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 import time
 
 import pytest
@@ -98,3 +99,11 @@ def test_a_path_that_the_locale_cannot_encode_is_refused_with_advice(monkeypatch
         patch.setattr(os, "fsencode", lambda path: path.encode("ascii"))
         with pytest.raises(UnreadableText, match="PYTHONUTF8=1"):
             expand_path("données")
+
+
+def test_kept_endings_are_lf_cr_crlf_and_crcrlf_in_any_chunks():
+    for letters in itertools.product(b"a\r\n", repeat=6):
+        for content in bytes(letters) + b"z", bytes(letters) + b"\n":
+            lines = re.findall(rb"a*(?:\r\r\n|\r\n|\r|\n|z)", content)
+            for chunk_bytes in 1, 3, 7:
+                assert lines_of(content, chunk_bytes, keeps_ends=True, encoding="utf-8") == lines

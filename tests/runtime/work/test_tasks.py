@@ -7,9 +7,10 @@ import logging
 from unittest.mock import patch
 
 import pytest
+from support.timing.skipped_waits import with_skipped_waits
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.runtime.work.tasks import SharedWork, Tasks, aligned_delay_s
+from walrusmq.runtime.work.tasks import SharedWork, Tasks, aligned_delay_s, first_of
 
 
 class Work:
@@ -121,3 +122,25 @@ def test_a_repeating_timer_drifts_to_multiples_of_its_interval_in_small_steps(in
 
     intervals = asyncio.run(drift())
     assert intervals == pytest.approx(round(intervals), abs=1e-6)
+
+
+@pytest.mark.parametrize("ending", [type(None), ValueError, TimeoutError])
+@with_skipped_waits
+async def test_a_race_ends_like_its_first_coroutine_once_the_others_have_cleaned_up(ending):
+    cleaned_at_s = []
+
+    async def slow():
+        try:
+            await asyncio.sleep(60)
+        finally:
+            await asyncio.sleep(1)
+            cleaned_at_s.append(asyncio.get_running_loop().time())
+
+    async def quick():
+        await asyncio.sleep(30 if ending is TimeoutError else 5)
+        if ending is ValueError:
+            raise ValueError
+
+    race = asyncio.wait_for(first_of(slow(), quick(), slow()), 5 if ending is TimeoutError else None)
+    (outcome,) = await asyncio.gather(race, return_exceptions=True)
+    assert (type(outcome), cleaned_at_s) == (ending, [6, 6])

@@ -244,3 +244,20 @@ async def test_a_follower_refuses_the_offsets_that_its_recovery_would_call_damag
     refusals = [await take(replica, batch) for batch in batches]
     await node.store.stop()
     assert [each is not None for each in refusals] == [False, False, True]
+
+
+async def test_only_the_latest_offer_is_recent_and_only_for_a_while(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    offers = store.offers
+    assert not offers.has_recent(KEY, 2, 1)
+
+    for segment_id in 2, 2, 3:
+        await offers.accept(KEY, store.folder_of("t", *KEY), segment_id, 0, encode_snapshot(()))
+        store.resources.clock.ms += 1000
+        assert [number for number in range(5) if offers.has_recent(KEY, number, 1.5)] == [segment_id]
+        assert not offers.has_recent(KEY, segment_id, 1)
+
+    offers.forget(KEY)
+    assert not offers.has_recent(KEY, 3, 9)
+    assert not offers._latest_at_s
+    await store.stop()

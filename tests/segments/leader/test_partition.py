@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.segments import transactional_log
 from support.segments.segment_stores import (
     NOW_MS,
     Image,
@@ -286,4 +287,21 @@ async def test_producer_id_0_has_its_duplicates_recognised_too(tmp_path: Path) -
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     assert [append(partition, "a", producer=Producer(0, 0, 0)).base_offset for _ in range(2)] == [0, 0]
+    await store.stop()
+
+
+async def test_a_paused_lease_admits_only_markers_and_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    transactional_log.write(partition, 1, b"open")
+
+    partition.lease.is_paused = True
+    assert transactional_log.commit(partition, 1).base_offset == 1
+    with pytest.raises(NotLeaderOrFollower, match="is stopping"):
+        append(partition, "first", producer=Producer(7, 0, 0))
+
+    partition.lease.is_paused = False
+    with pytest.raises(NotLeaderOrFollower, match="an earlier batch was refused"):
+        append(partition, "second", producer=Producer(7, 0, 1))
+    assert append(partition, "first", producer=Producer(7, 0, 0)).base_offset == 2
     await store.stop()

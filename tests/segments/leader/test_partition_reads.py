@@ -314,3 +314,17 @@ async def test_epochs_end_where_the_next_began(tmp_path: Path) -> None:
     assert end_offset_for_epoch(partition, 1) == (1, 7), "all of it is gone"
     assert end_offset_for_epoch(partition, 2) == (2, 12)
     await store.stop()
+
+
+@pytest.mark.parametrize("times", [[9, 1, 7, 8, 8, 2, 0], [NOW_MS, 3, 1000, 4, 5, 1, 2], [2, 0, 1, -1], [4, 5]])
+async def test_the_largest_timestamp_is_never_that_of_a_deleted_record(tmp_path: Path, times: list[int]) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=NEVER)
+    append(partition, *"x" * len(times), timestamps=times)
+
+    for start in range(len(times) + 1):
+        move_log_start(partition, start)
+        latest = max(times[start:], default=-1)
+        expected = None if latest < 0 else (latest, times.index(latest, start))
+        assert await offset_of_max_timestamp(partition) == expected
+    await store.stop()

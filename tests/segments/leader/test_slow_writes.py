@@ -269,3 +269,21 @@ async def test_a_written_batch_is_freed_without_the_garbage_collector(tmp_path: 
     finally:
         gc.enable()
         await store.stop()
+
+
+async def test_only_the_partition_whose_batch_is_on_the_thread_counts_as_writing(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partitions = a_partition(store), a_partition(store, index=1)
+    writes = store.resources.slow_writes
+    await append_durably(partitions[0], "a")
+    be_slow(partitions[0])
+
+    states = set()
+    sent = send(store, partitions[0], "b")
+    while not sent.done():
+        states.add(tuple(map(writes.is_writing, partitions)))
+        await asyncio.sleep(0)
+
+    assert states - {(False, False)} == {(True, False)}
+    assert not writes.is_writing(partitions[0])
+    await store.stop()

@@ -10,12 +10,13 @@ from support.segments.segment_stores import Image, a_partition, a_store, append,
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.segments import sync_policy
-from walrusmq.segments.log import running_sums
+from walrusmq.segments.log import running_sums, verification
 from walrusmq.segments.log.gaps import Gaps
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.running_sums import follow_sums
-from walrusmq.segments.log.scanner import SMALL_BATCH_BYTES, LogPlace, scan_log
+from walrusmq.segments.log.scanner import SMALL_BATCH_BYTES, LogPlace, scan_log, small_batch_at
 from walrusmq.segments.resources import NodeCallbacks
+from walrusmq.segments.segment import EpochSpan
 
 FIRST_OFFSET, EPOCH = 10, 5
 STORING = NodeCallbacks(stores_sums=lambda: True)
@@ -215,3 +216,95 @@ async def test_a_useless_file_of_sums_hides_neither_records_nor_damage(tmp_path,
     flip(log, log.stat().st_size // 2 + 100)
     assert [record.offset for record in read_all(partition)] == [*range(40), *range(41, 80)]
     await store.stop()
+
+
+async def test_a_store_without_a_node_writes_no_sums_and_neither_does_a_log_of_large_batches(tmp_path):
+    for name, callbacks, size in ("plain", None, 8000), ("large", STORING, 9000):
+        (tmp_path / name).mkdir()
+        store = a_store(tmp_path / name, callbacks=callbacks)
+        partition = a_partition(store)
+        for _ in range(10):
+            append(partition, "x" * size)
+        await store.stop()
+
+    assert (len(list(tmp_path.rglob("*.index"))), list(tmp_path.rglob("*.sums"))) == (2, [])
+
+
+def test_the_sums_begin_anew_after_a_large_batch():
+    log = Log([1000] * 6 + [9000] + [1000] * 30)
+    assert [bool(each) for each in log.index.sums[:3]] == [True, False, True]
+
+    log.index.load_sums(log.index.sums.tobytes())
+    assert log.checked(log.index.positions[1]) == 0
+
+
+@pytest.mark.parametrize("size", [0, 5, 76, 99])
+def test_each_entry_gets_one_sum_from_a_file_of_any_size(size):
+    index = Log().index
+    index.load_sums((b"\1\0\0\0" * 99)[:size])
+    assert list(index.sums) == [4 * entry < size for entry in range(19)]
+
+
+def test_a_missing_sum_is_no_match_even_if_the_checksum_is_zero():
+    before = 0x1234_5678
+    forged = bytes.fromhex("d3cdd489")
+
+    assert running_sums.crc32c(forged, before) == 0
+    assert not running_sums._leads_to(forged, before, 0)
+
+
+def test_sums_lead_up_to_the_last_offset_of_their_place():
+    log = Log()
+    log.place = log.place._replace(end_offset=log.index.entry(-1)[0])
+    assert log.checked() == 0
+
+
+@pytest.mark.parametrize(("epochs", "has_gaps_list"), [(0, False), (1, True), (2, True), (2, False)])
+def test_without_sums_a_log_of_several_epochs_is_left_to_the_scan_unread(epochs, has_gaps_list):
+    log = Log()
+    log.index.load_sums(b"")
+    spans = (EpochSpan(EPOCH, FIRST_OFFSET, 99),) * epochs
+    place = log.place._replace(epochs=spans, gaps=Gaps() if has_gaps_list else None)
+    reads = []
+
+    def read(size, position):
+        reads.append(size)
+        return log.read(size, position)
+
+    steps = list(verification._verify_quickly(read, 0, len(log.data), FIRST_OFFSET, place, log.index))
+    assert bool(steps) == bool(reads) == (epochs < 2)
+
+
+@pytest.mark.parametrize(("entries", "checked"), [(None, 80), (5, 60), (19, 0)])
+def test_the_skim_goes_on_where_the_sums_end(entries, checked):
+    log = Log()
+    log.index.truncate(log.index.positions[(entries or 1) - 1] + 1)
+
+    steps = verification._verify_quickly(log.read, 0, len(log.data), FIRST_OFFSET, log.place, entries and log.index)
+    assert sum(batches for _, _, batches in steps) == checked
+
+
+@pytest.mark.parametrize(("size", "rest", "is_small"), [(60, 1, False), (61, 1, True), (61, 0, False)])
+def test_a_skim_needs_a_whole_header_and_more_than_one_small_batch_of_log(size, rest, is_small):
+    log = Log()
+    log.data[8:12] = (size - 12).to_bytes(4)
+    assert (small_batch_at(log.read, 0, SMALL_BATCH_BYTES + rest) is not None) == is_small
+
+
+def test_an_interval_with_bytes_after_its_last_batch_is_left_to_the_scan():
+    log = Log()
+    log.index.positions[0] += 1
+    log.index.load_sums(b"")
+    assert not list(log.follow())
+
+
+@pytest.mark.parametrize(
+    ("first", "rest", "has_sums", "intervals"),
+    [(2048, 2048, False, 10), (2049, 2048, False, 0), (2048, 4096, False, 5), (4096, 4096, True, 20)],
+)
+def test_a_reader_fills_in_sums_only_while_the_batches_are_tiny(first, rest, has_sums, intervals):
+    overhead = len(Log([1000]).data) - 1000
+    log = Log([first - overhead] + [rest - overhead] * 20)
+    log.index.load_sums(log.index.sums[:-1].tobytes() if has_sums else b"")
+
+    assert len(list(log.follow())) == intervals

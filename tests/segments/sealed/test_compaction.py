@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 import random
+from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -15,6 +17,7 @@ from walrusmq.protocol.records.header import TRANSACTIONAL, parse_header, set_lo
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.runtime.timing.time_slicer import run_to_end
+from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.sealed import compaction
 from walrusmq.segments.sealed.compaction import (
     HASH_BYTES,
@@ -366,3 +369,95 @@ def test_a_malformed_marker_stays_as_it_is() -> None:
     header = parse_header(encode_marker(Marker(7, 0, 0, True), 5))
     marker = bytes(pack(header, b"\x7e" * 9, Codec.NONE))
     assert compact_bytes([marker]) == [marker]
+
+
+def distinct_keys(count: int) -> list[tuple[bytes | None, bytes | None]]:
+    return [(b"%d" % number, b"v") for number in range(count)]
+
+
+def test_a_batch_that_unpacks_beyond_its_limit_takes_the_room_of_one_key() -> None:
+    batches = batches_of([[(b"a", bytes(100))]] * 3, Codec.GZIP)
+    newest = NewestOffsets(2)
+
+    for batch, has_room in zip(batches, [True, False], strict=False):
+        newest.add_keys(parse_header(batch), batch, 99)
+        assert newest.has_room_for(parse_header(batches[2])) == has_room
+    assert newest.unread == 2
+
+
+def test_the_key_of_a_marker_supersedes_no_record() -> None:
+    marker = encode_marker(Marker(7, 0, 0, True), 5)
+    (record,) = decode_batch(marker).records
+    newest = noted([(9).to_bytes(8) + marker[8:]])
+
+    assert newest.is_newest(record.key, 0)
+    assert (newest.start_offset, newest.end_offset) == (9, 10)
+
+
+def test_no_key_is_mistaken_for_the_hash_of_another() -> None:
+    long = b"x" * 100
+    batches = batches_of([[(long, b"1"), (compaction._hash(long), b"2")]])
+    assert compact(batches) == batches
+
+
+def test_no_more_skimmed_batches_are_remembered_than_keys() -> None:
+    batches = batches_of([[(b"a", b"v")] * 8] * 10)
+    newest = noted(batches, NewestOffsets(9))
+    assert [newest.survivors(parse_header(batch)) for batch in batches] == [[]] * 9 + [None]
+
+
+def test_each_long_step_of_the_first_pass_has_pauses(monkeypatch) -> None:
+    monkeypatch.setattr(compaction, "MAX_UNSHARDED_KEYS", 1000)
+    (batch,) = batches_of([distinct_keys(1024)])
+    newest = NewestOffsets()
+    callers = Counter()
+
+    def pause() -> None:
+        callers[inspect.currentframe().f_back.f_code.co_name] += 1
+
+    newest.add_keys(parse_header(batch), batch, pause=pause)
+    newest.settle(pause=pause)
+    assert callers == {"skim": 5, "add_keys": 4, "_store": 4, "_sort_offsets": 4}
+
+
+def test_the_offsets_of_a_long_stretch_are_sorted_in_few_buckets() -> None:
+    first = 10**12
+    newest = NewestOffsets()
+    deltas = 0, 600, 1200, 1_000_000, 1_000_600, 1_001_200
+    batch = encode_batch([Record(first + delta, 0, b"%d" % delta, b"") for delta in deltas])
+    newest.add_keys(parse_header(batch), batch)
+
+    pauses = []
+    newest.settle(pause=lambda: pauses.append(None))
+    assert len(pauses) == 1 + 4
+
+
+def test_the_survivors_of_a_skimmed_batch_are_not_looked_up_again(monkeypatch) -> None:
+    monkeypatch.delattr(NewestOffsets, "is_newest")
+    batches = batches_of([distinct_keys(9), distinct_keys(8)])
+    assert [record.offset for record in records_of(compact(batches))] == list(range(8, 17))
+
+
+def test_exactly_the_noted_batches_are_known() -> None:
+    batches = batches_of([distinct_keys(1)] * 4)
+    newest = noted(batches[1:3])
+    assert [newest.knows_all_of(parse_header(batch)) for batch in batches] == [False, True, True, False]
+
+
+@pytest.mark.parametrize("size", [HASH_BYTES - 1, HASH_BYTES, HASH_BYTES + 1])
+def test_no_key_is_mistaken_for_an_unreadable_batch(size: int) -> None:
+    first, second = batches_of([[(b"a", b"1")], [(bytes(size), b"2")]])
+    batches = [bytes(pack(parse_header(first), b"\x7e" * 9, Codec.NONE)), second]
+    assert compact_bytes(batches) == batches
+
+
+@pytest.mark.parametrize(
+    ("later_key", "may_expire", "expiry_ms"),
+    [(b"c", True, NOW_MS + RETENTION_MS), (b"c", False, FOREVER), (b"a", True, FOREVER)],
+)
+def test_only_a_tombstone_that_can_expire_asks_for_another_round(later_key, may_expire, expiry_ms) -> None:
+    first, second = batches_of([[(b"a", None), (b"b", b"1")], [(later_key, b"2")]])
+    batches = [*compact([first]), second]
+
+    kept = compact_batches(batches, noted(batches), CompactionRules(NOW_MS, RETENTION_MS, {}, may_expire=may_expire), 2)
+    assert [batch.expiry_ms for batch in kept] == [expiry_ms, FOREVER]

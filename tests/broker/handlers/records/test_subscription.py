@@ -358,3 +358,80 @@ async def test_a_consumer_that_has_caught_up_gets_the_answer_of_a_fresh_read(
         request = from_each([entry], isolation_level=isolation_level, replica_id=2 if change == "replica" else -1)
         async with await Wire.to(node) as fresh:
             assert await wire.ask(request, 12) == await fresh.ask(request, 12)
+
+
+@pytest.mark.parametrize("change", ["log start", "denial", "deletion", "deposed", "records", "beyond the end"])
+@pytest.mark.parametrize("has_session", [False, True])
+async def test_a_consumer_at_the_end_learns_of_each_change(
+    tmp_path: Path, change: str, has_session: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_node(tmp_path, fsync="never", **rights.SETTINGS) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 2, retention_ms="-1")
+        partition = node.led.find("t", 1, -1)
+        await put([node], "t", b"x", b"y", partition=1)
+        first = await wire.ask(from_each([at(1, 0)], session_epoch=0 if has_session else -1), 12)
+
+        match change:
+            case "log start":
+                await node.proposer.propose(MoveLogStart(topic_id=partition.topic_id, partition=1, log_start_offset=1))
+            case "denial":
+                await add_acls(node.proposer, [Acl.deny(rights.GUEST, "read", topic="t")])
+            case "deletion":
+                await wire.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")], timeout_ms=60_000), 6)
+                await create_topic(wire, "t", 2)
+            case "deposed":
+                monkeypatch.setattr(Partition, "may_be_deposed", True)
+            case "records":
+                await put([node], "t", b"z", partition=1)
+
+        entries = [at(1, 3 if change in ("records", "beyond the end") else 2)]
+        request = from_each(entries, session_id=first.session_id, session_epoch=1 if has_session else -1)
+        async with await Wire.to(node) as fresh:
+            assert answers_in(await wire.ask(request, 12)) == answers_in(await fresh.ask(from_each(entries), 12))
+
+
+@pytest.mark.parametrize("has_session", [False, True])
+@pytest.mark.parametrize("log_start", [0, 1])
+async def test_a_consumer_that_has_caught_up_is_read_for_only_once_its_min_bytes_have_arrived(
+    tmp_path: Path, has_session: bool, log_start: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", retention_ms="-1")
+        partition = node.led.find("t", 0, -1)
+        await put([node], "t", b"x")
+        partition.advance_log_start(log_start)
+        first = await wire.ask(fetch("t", log_start, session_epoch=0 if has_session else -1), 12)
+
+        entry = at(0, 1)
+        entry.current_leader_epoch = entry.last_fetched_epoch = partition.leader_epoch
+        batch = batch_of(b"y")
+        session = {"session_id": first.session_id, "session_epoch": 1 if has_session else -1}
+        reads = count_calls(monkeypatch, fetch_reads, "read_records")
+        wire.send(from_each([entry], max_wait_ms=FOREVER_MS, min_bytes=len(batch) + 1, **session), 12)
+        await until(lambda: node.services.fetches.waiting)
+
+        async with await Wire.to(node) as producer:
+            for _ in range(2):
+                await producer.ask(produce("t", batch), 9)
+        assert found_in(only_partition(await wire.receive(FetchRequest(), 12))) == [(1, b"y"), (2, b"y")]
+        assert len(reads) == 1
+
+
+async def test_a_partition_that_has_caught_up_with_a_sealed_segment_is_idle_until_enough_has_arrived(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", retention_ms="-1")
+        await put([node], "t", b"x")
+        await node.rollovers.begin(node.led.find("t", 0, -1), RolloverReason.MANUAL)
+        await wire.ask(fetch("t", 0), 12)
+
+        checks = count_calls(monkeypatch, fetch_reads.FetchReader, "_has_caught_up")
+        await wire.ask(fetch("t", 1), 12)
+        wire.send(fetch("t", 1, max_wait_ms=FOREVER_MS, min_bytes=100), 12)
+        await until(lambda: node.services.fetches.waiting)
+
+        for _ in range(2):
+            await put([node], "t", b"y")
+        assert found_in(only_partition(await wire.receive(FetchRequest(), 12))) == [(1, b"y"), (2, b"y")]
+        assert len(checks) == 2

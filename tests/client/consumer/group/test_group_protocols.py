@@ -16,6 +16,7 @@ from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, M
 from walrusmq.client.consumer.group.consumer_protocol import Reconciliation
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.api_versions import FinalizedFeatureKey
+from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeResponse, DescribedGroup
 from walrusmq.protocol.messages.consumer_group_heartbeat import (
     Assignment,
     ConsumerGroupHeartbeatRequest,
@@ -224,3 +225,43 @@ async def test_the_successor_of_a_crashed_member_waits_for_its_partition(walrus:
         await starting
     async with consumer:
         assert [record.value async for record in consumer.read(until="end")] == [b"unread"]
+
+
+@pytest.mark.parametrize(
+    ("answers", "is_logged"),
+    [
+        (["NONE"], False),
+        (["UNKNOWN_MEMBER_ID"], False),
+        (["GROUP_ID_NOT_FOUND"], False),
+        (["FENCED_INSTANCE_ID"], False),
+        (["FENCED_MEMBER_EPOCH"], False),
+        (["GROUP_AUTHORIZATION_FAILED"], True),
+        (["NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "NONE"], False),
+        (["hang up", "NONE"], False),
+        (["hang up", "hang up"], True),
+    ],
+)
+async def test_a_member_that_leaves_follows_its_coordinator_and_logs_only_a_real_failure(answers, is_logged, caplog):
+    lookups = []
+    times_s = []
+
+    def heartbeat(request):
+        if request.member_epoch >= 0:
+            joined = {"member_id": request.member_id, "member_epoch": 1, "assignment": Assignment()}
+            return ConsumerGroupHeartbeatResponse(**joined, heartbeat_interval_ms=600_000)
+
+        answer = [*answers, "NONE"][len(lookups)]
+        lookups.append(len(broker.requests("FindCoordinator")))
+        times_s.append(broker.asked[-1].at_s)
+        return None if answer == "hang up" else ConsumerGroupHeartbeatResponse(error_code=ErrorCode[answer])
+
+    with foreign_broker() as broker:
+        broker.answers["ConsumerGroupHeartbeat"] = heartbeat
+        hidden = DescribedGroup(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        broker.answer("ConsumerGroupDescribe", ConsumerGroupDescribeResponse(groups=[hidden]))
+        async with Consumer(broker.address, "t", group="g", group_protocol="consumer"):
+            pass
+
+    assert len(set(lookups)) == len(lookups) == len(answers)
+    assert times_s[-1] - times_s[0] >= 0.02 * (len(answers) - 2)
+    assert ("couldn't leave group g" in caplog.text) == is_logged
