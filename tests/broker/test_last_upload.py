@@ -16,8 +16,10 @@ from walrusmq import Producer
 from walrusmq.broker import node as node_module
 from walrusmq.broker.assembly import last_upload
 from walrusmq.broker.metadata.commands import MarkStopping
+from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store import backlog
 from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot
 from walrusmq.broker.object_store.tails import Tails
 from walrusmq.broker.partitions import controlled_shutdown
@@ -333,6 +335,11 @@ async def test_a_node_records_that_it_has_uploaded_only_once_it_has(tmp_path, mo
 
         may_upload.set()
         await until(lambda: other.image.topics_by_name["t"].partitions[0].tails)
+        with monkeypatch.context() as patch:
+            patch.setitem(other.led.unopened, (other.image.topics_by_name["t"].id, 0), "its folder can't be read")
+            answer = await other._last_upload().answer(request)
+        assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == (["t-0"], False, False)
+
         answer = await other._last_upload().answer(request)
         assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == ([], False, True)
 
@@ -482,3 +489,33 @@ async def test_what_the_preparation_of_a_stop_has_used_is_taken_from_the_last_up
 
         assert "without a last snapshot in the object store: it takes too long" in caplog.text
         assert f"{ALARM} t-0" in caplog.text
+
+
+async def test_the_rounds_end_only_after_two_in_a_row_without_work(tmp_path, monkeypatch):
+    rounds = [last_upload.Unstored({str(number)}, is_busy=number == 1) for number in range(5)]
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._last_upload()
+        with monkeypatch.context() as patch:
+            patch.setattr(upload, "_until_s", nodes[1].awake.monotonic() + PATIENCE_S)
+            patch.setattr(upload, "_run_round", lambda _: asyncio.sleep(0, rounds.pop(0)))
+            assert (await upload._upload_in_rounds(last_upload.Scope.CLUSTER)).names == {"3"}
+
+
+async def test_a_stale_partition_is_missing_only_if_no_later_snapshot_will_come(tmp_path, monkeypatch):
+    stale = [StalePartition(topic, 0, 0, 0, 1) for topic in ("t", TRANSACTIONS_TOPIC)]
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._last_upload()
+        with monkeypatch.context() as patch:
+            patch.setattr(nodes[1].object_store.snapshots, "store_last", lambda *_, **__: asyncio.sleep(0, stale))
+            assert await upload._store_snapshot(["a-0"], last_upload.Scope.CLUSTER) == ["a-0", "t-0"]
+            assert await upload._store_snapshot(["a-0"], last_upload.Scope.NODE) == ["a-0"]
+
+
+async def test_a_partitions_first_batch_counts_as_missing_while_it_is_written(tmp_path, monkeypatch):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        slow_writes = nodes[1].led.get("t", 0).resources.slow_writes
+        with monkeypatch.context() as patch:
+            patch.setattr(type(slow_writes), "is_writing", lambda *_: True)
+            assert await nodes[1].object_store.hurry() == ["t-0"]
+            assert await nodes[1].object_store.backlog.find_unrestorable() == ["t-0"]

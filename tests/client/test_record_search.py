@@ -31,6 +31,7 @@ WORDS = ["Ada", "Müller", "STRASSE", "straße", "ΟΔΟΣ", "a/b", "\\", "n", '
 )  # fmt: skip
 def test_layout_and_escapes_do_not_count(text, value, is_found):
     assert Search(text).matches(Record("t", 0, 0, 0, None, value)) is is_found
+    assert Search(text).may_be_in(value) or not is_found
 
 
 def some_text(chance):
@@ -98,11 +99,12 @@ def test_a_batch_that_names_a_schema_is_never_ruled_out():
     [
         ("4711", b"4711"),
         ("0xff00fe", b"\xff\x00\xfe"),
+        ("00 01 02", b"\x00\x01\x02"),
         ("Müller", rb"M\u00dcLLER"),
         ("äöü", rb"\u00e4\u00f6\u00fc"),
         ("a b", b"a" + b" " * 500 + b"b"),
     ],
-    ids=range(5),
+    ids=range(6),
 )
 def test_a_match_may_span_two_pieces(text, stored):
     search = Search(text)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from support.nodes.doctor import complaints
@@ -14,14 +15,17 @@ from walrusmq import Admin, TopicPartition
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.diagnosis import write_rates
 from walrusmq.broker.groups.read_meter import ReadMeter
+from walrusmq.broker.monitoring import unmoved_offsets
 from walrusmq.cli.groups.lags import GroupLag
 from walrusmq.cli.groups.outlook import Outlook
-from walrusmq.client import Producer
+from walrusmq.client import BrokerError, Producer
 from walrusmq.findings.applications import Lag, behind
 from walrusmq.findings.stuck_groups import Backlog, Suspect
 from walrusmq.findings.trends import Trend, worst_heading
-from walrusmq.protocol.messages.clients import UnmovedOffsets
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.clients import ClientReport, ReadRate, UnmovedOffsets
 from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 START_MS = 10**12
 
@@ -198,3 +202,52 @@ async def test_a_topic_grows_by_the_recent_records_of_all_its_partitions(tmp_pat
 
         monkeypatch.setattr(activity, "record_times", lambda _: asyncio.sleep(0, {}))
         assert await write_rates.find_write_rates(names, node.services, activity) == {}
+
+
+async def test_each_topic_that_is_behind_gets_a_trend_of_its_own(tmp_path, monkeypatch):
+    first, second, recent, dropped = (TopicPartition(topic, 0) for topic in "tuvw")
+    rates = [ReadRate(group_id="g", topic=topic, offsets_per_s=per_s) for per_s, topic in enumerate("tuv", 1)]
+    unmoved = UnmovedOffsets(group_id="other", topic="t", indexes=[0], offsets=[0], waiting=[0])
+    report = ClientReport(read_rates=rates, unmoved=[unmoved], unmoved_since_ms=2**62)
+    monkeypatch.setattr("walrusmq.client.admin.activity.ask_about_clients", lambda *_: asyncio.sleep(0, report))
+    monkeypatch.setattr("walrusmq.cli.groups.outlook.WRITES_S", 1000)
+
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        async with Producer(node.bootstrap_servers) as producer:
+            for topic, age_s in (("t", 2000), ("t", 0), ("u", 2000)):
+                await producer.send(topic, b"", partition=0, timestamp_ms=node.clock.now_ms() - 1000 * age_s)
+
+        lag = GroupLag({first: 10, second: 20, recent: 30, dropped: 40}, {}, subscribed={"t", "u", "v"})
+        moving = Outlook("g")
+        await moving.find(admin, lag, {first: 30, second: 30, recent: 29, dropped: 30})
+        assert moving == Outlook("g", trends={"t": Trend(10, 1, 0.001), "u": Trend(20, 2, 0)})
+
+        # Old records in a topic that it no longer reads don't explain why a partition rests.
+        resting = Outlook("other")
+        await resting.find(admin, lag, {first: 90, dropped: 90})
+        assert resting == Outlook("other", stuck={first})
+
+
+@pytest.mark.parametrize(
+    ("code", "is_told"),
+    [("UNSUPPORTED_VERSION", False), ("CLUSTER_AUTHORIZATION_FAILED", False), ("REQUEST_TIMED_OUT", True)],
+)
+async def test_an_unknown_heading_is_reported_unless_the_broker_never_tells(monkeypatch, capsys, code, is_told):
+    async def refuse(_):
+        raise BrokerError(ErrorCode[code], "asking")
+
+    monkeypatch.setattr("walrusmq.client.admin.activity.serving_nodes", refuse)
+    await Outlook("g").find(None, GroupLag({}, {}), {TopicPartition("t", 0): 90})
+    assert ("is unknown" in capsys.readouterr().err) == is_told
+
+
+def test_a_partition_waits_only_if_its_own_member_moves(monkeypatch):
+    members = {
+        name: SimpleNamespace(client_id=name, client_host="/host", assigned={"t": indexes})
+        for name, indexes in (("busy", {0, 1}), ("hung", {2}))
+    }
+    monkeypatch.setattr(unmoved_offsets, "_find_assigned_partitions", lambda member, _: member.assigned)
+
+    unmoved = UnmovedOffsets(topic="t", indexes=[1, 2])
+    run_to_end(unmoved_offsets._add_owners({"t": unmoved}, {"t": {0}}, SimpleNamespace(members=members), None))
+    assert unmoved.waiting == [1]

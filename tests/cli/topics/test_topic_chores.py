@@ -86,7 +86,8 @@ def send_aged(walrus, ages):
 
 
 @pytest.mark.parametrize(
-    ("ages", "kept"), [("uu", "uu"), ("oouuuuuuuun", "uuuuuuuun"), ("ouoon", "uoon"), ("uooon", "n"), ("oo", "")]
+    ("ages", "kept"),
+    [("uu", "uu"), ("oouuuuuuuun", "uuuuuuuun"), ("ouoon", "uoon"), ("uooon", "n"), ("oo", ""), ("uouun", "uouun")],
 )
 def test_a_purge_by_age_keeps_a_record_without_a_timestamp_unless_many_old_ones_follow(
     run, walrus, monkeypatch, ages, kept
