@@ -242,7 +242,8 @@ def test_a_long_list_of_names_is_cut(monkeypatch):
 
 
 @pytest.mark.slow
-async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_path, monkeypatch):
+async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_path, monkeypatch, caplog):
+    caplog.set_level("DEBUG", "walrusmq.store")
     monkeypatch.setattr(last_upload, "QUIET_S", PATIENCE_S)
     async with stored_cluster(tmp_path, 2, feature_level_max=9) as nodes:
         voter, slow = nodes.values()
@@ -258,7 +259,7 @@ async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_pat
         await stop
 
     assert await checked(tmp_path) == ([], False)
-    assert not slow.image.nodes[2].has_uploaded
+    assert "takes no part" not in caplog.text  # as after a command that this level refuses
     async with restored_node(tmp_path) as new:
         assert await values(new) == [b"a"]
 

@@ -31,7 +31,7 @@ WORDS = ["Ada", "Müller", "STRASSE", "straße", "ΟΔΟΣ", "a/b", "\\", "n", '
 )  # fmt: skip
 def test_layout_and_escapes_do_not_count(text, value, is_found):
     assert Search(text).matches(Record("t", 0, 0, 0, None, value)) is is_found
-    assert Search(text).may_be_in(value) or not is_found
+    assert Search(text, "value").may_be_in(value) or not is_found
 
 
 def some_text(chance):

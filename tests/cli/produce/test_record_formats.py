@@ -570,3 +570,9 @@ def test_a_column_is_paired_with_a_field_only_if_no_other_field_is_spelt_alike()
 def test_skipping_the_last_line_has_an_effect(run) -> None:
     Path("t.csv").write_text("a,b\n1,2\n3,4\n")
     assert "no effect" not in run("produce t -i t.csv --skip-lines 3").err
+
+
+def test_a_column_with_an_equals_sign_can_be_renamed(run) -> None:
+    Path("t.csv").write_text("id,paid=yes\n1,2\n")
+    run("produce t -i t.csv --rename-column paid=yes=paid")
+    assert json.loads(run("consume t").out) == {"id": "1", "paid": "2"}
