@@ -215,6 +215,7 @@ class StopWorld(StoreWorld):
             if 2 * len(staying) > len(self._voters) and not 0 <= gap_s <= TOGETHER_S:
                 partitions = self.clusters[0].image.partitions() if gap_s == IN_TURN else ()
                 self._members = {(topic.id, index): each.open.members for topic, index, each in partitions}
+                self._allow_drop_of(node_id, gaps_s=self.stops.gaps_s[place:])
 
             staying.discard(node_id)
             if self.stops.trouble == "kill" and not place:
@@ -222,6 +223,14 @@ class StopWorld(StoreWorld):
             else:
                 self._signal(self.machine_of(node_id))
         self._await_exits()
+
+    def _allow_drop_of(self, node_id: int, gaps_s: tuple[float, ...]) -> None:
+        """At level 9, a stop that ends the majority has no mark. Nodes that outlive it drop it, as after its kill."""
+        is_outlived = any(gap_s > TOGETHER_S or gap_s == IN_TURN for gap_s in gaps_s[:1])
+        if is_outlived and "feature.level.max" in dict(self.stops.given):
+            for key, (leader, *followers) in self._members.items():
+                if len(followers) > 1:
+                    self._members[key] = leader, *(other for other in followers if other != node_id)
 
     def _calm(self) -> None:
         restored = self._add_machine(Cluster([], given={"restore": URL}))
