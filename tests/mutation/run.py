@@ -23,6 +23,7 @@ import textwrap
 import threading
 import time
 import tomllib
+import traceback
 from collections import Counter
 from functools import partial
 from pathlib import Path
@@ -55,12 +56,13 @@ class Mutant(NamedTuple):
 
 def functions_in(module_name, names):
     for name in names:
-        found = importlib.import_module(f"walrusmq.{module_name}")
+        found = module = importlib.import_module(f"walrusmq.{module_name}")
         for part in name.split("."):
             found = vars(found)[part]
         for each in vars(found).values() if inspect.isclass(found) else [found]:
             each = getattr(each, "fget", each)
-            if inspect.isfunction(each) and each.__module__.endswith(module_name):
+            # The methods that a dataclass generates have no source.
+            if inspect.isfunction(each) and inspect.unwrap(each).__code__.co_filename == module.__file__:
                 yield each
 
 
@@ -98,6 +100,8 @@ def in_child(work):
         try:
             os.setpgid(0, 0)
             os.write(writing, json.dumps(work()).encode())
+        except BaseException:
+            traceback.print_exc()
         finally:
             os._exit(0)
     os.close(writing)
@@ -139,13 +143,17 @@ def survey(items, functions):
     return found
 
 
+def last_code_in(code):
+    return [each for each in code.co_consts if isinstance(each, CodeType)][-1]
+
+
 def first_failure(mutant, tests, longest_s):
     """The id of the first test that fails with the mutant, or an empty text.
 
     Any test may have to set up a shared fixture, for which the longest one has paid in the survey.
     """
-    compiled = compile(mutant.source, "mutant", "exec")
-    mutant.function.__code__ = [each for each in compiled.co_consts if isinstance(each, CodeType)][-1]
+    in_class = "class Mutated:\n" + textwrap.indent(mutant.source, "    ")  # so that it may call super()
+    mutant.function.__code__ = last_code_in(last_code_in(compile(in_class, "mutant", "exec")))
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     for (item, wall_s), (next_item, _) in zip(tests, [*tests[1:], (None, 0)], strict=True):
         signal.setitimer(signal.ITIMER_REAL, 3 * wall_s + longest_s + SLACK_S)

@@ -254,3 +254,33 @@ async def test_a_live_dropped_follower_is_awaited_unless_it_cant_read_its_replic
         assert await sizes_after(ErrorCode.KAFKA_STORAGE_ERROR) == {}
         with pytest.raises(ReplicaNotAvailable, match="the earlier replica on node 2"):
             await sizes_after(ErrorCode.REQUEST_TIMED_OUT)
+
+
+async def test_a_leader_drops_only_absent_followers_and_only_while_enough_members_stay(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path) as nodes:
+        await nodes.create(1, 2, 3)
+        await nodes.put(b"a")
+        leader = nodes[1]
+        dropping = leader.partitions.replication()._drops
+        partition = leader.led.get("t", 0)
+
+        def planned(*facts: tuple[object, str, object]) -> list[int] | None:
+            with pytest.MonkeyPatch.context() as patch:
+                for fact in facts:
+                    patch.setattr(*fact)
+                drop = dropping._plan((partition.topic_id, 0))
+            return None if drop is None else drop.followers
+
+        second_stops = leader.image.nodes[2], "is_stopping", True
+        third_lags = partition.followers, "lost", {3}
+        third_is_gone = dropping, "_is_connected", lambda node_id: node_id != 3
+
+        assert planned() is None
+        assert planned(second_stops) == [2]
+        assert planned(third_lags) is None
+        assert planned(third_lags, third_is_gone) == [3]
+        assert planned(third_lags, third_is_gone, second_stops) is None
+
+        assert planned(second_stops, (leader.image, "feature_level", 8)) is None
+        assert planned(second_stops, (leader.lifecycle, "is_shutting_down", True)) is None
+        assert planned(second_stops, (moves.Moves, "may_strand_readers", lambda *_: True)) is None
