@@ -440,8 +440,7 @@ class Node:
 
         if self._uploads_last:
             began_s = now_s()
-            async with self._stopping().moving_the_rest() if self._stopping.started else contextlib.nullcontext():
-                await self._last_upload().finish(upload_s)
+            await self._finish_uploads(upload_s)
             self._answer_until_s += now_s() - began_s
 
         self.lifecycle.is_serving = False
@@ -457,6 +456,12 @@ class Node:
 
         await self._opened.aclose()
         self._deadline_timer.stop()
+
+    async def _finish_uploads(self, limit_s: float) -> None:
+        async with contextlib.AsyncExitStack() as meanwhile:
+            if stopping := self._stopping.started:
+                await meanwhile.enter_async_context(stopping.moving_the_rest())
+            await self._last_upload().finish(limit_s)
 
     @property
     def node_id(self) -> int:

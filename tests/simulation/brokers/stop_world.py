@@ -58,6 +58,14 @@ class Stops(NamedTuple):
     given: tuple[tuple[str, int], ...] = ()
     store_delay_s: float = 0.005
 
+    @property
+    def is_held_back(self) -> bool:
+        return "feature.level.max" in dict(self.given)
+
+    def is_outlived(self, place: int) -> bool:
+        """Whether the next signal comes clearly later than the one at this place of the order."""
+        return place < len(self.gaps_s) and not 0 <= self.gaps_s[place] <= TOGETHER_S
+
 
 class _Lines(logging.Handler):
     def __init__(self) -> None:
@@ -215,7 +223,10 @@ class StopWorld(StoreWorld):
             if 2 * len(staying) > len(self._voters) and not 0 <= gap_s <= TOGETHER_S:
                 partitions = self.clusters[0].image.partitions() if gap_s == IN_TURN else ()
                 self._members = {(topic.id, index): each.open.members for topic, index, each in partitions}
-                self._allow_drop_of(node_id, gaps_s=self.stops.gaps_s[place:])
+
+                ends_majority = 2 * len(staying - {node_id}) <= len(self._voters)
+                if ends_majority and self.stops.is_held_back and self.stops.is_outlived(place):
+                    self._allow_drop_of(node_id)
 
             staying.discard(node_id)
             if self.stops.trouble == "kill" and not place:
@@ -224,13 +235,11 @@ class StopWorld(StoreWorld):
                 self._signal(self.machine_of(node_id))
         self._await_exits()
 
-    def _allow_drop_of(self, node_id: int, gaps_s: tuple[float, ...]) -> None:
+    def _allow_drop_of(self, node_id: int) -> None:
         """At level 9, a stop that ends the majority has no mark. Nodes that outlive it drop it, as after its kill."""
-        is_outlived = any(gap_s > TOGETHER_S or gap_s == IN_TURN for gap_s in gaps_s[:1])
-        if is_outlived and "feature.level.max" in dict(self.stops.given):
-            for key, (leader, *followers) in self._members.items():
-                if len(followers) > 1:
-                    self._members[key] = leader, *(other for other in followers if other != node_id)
+        for key, (leader, *followers) in self._members.items():
+            if len(followers) > 1:
+                self._members[key] = leader, *(other for other in followers if other != node_id)
 
     def _calm(self) -> None:
         restored = self._add_machine(Cluster([], given={"restore": URL}))
@@ -268,7 +277,7 @@ class StopWorld(StoreWorld):
         trouble = self.stops.trouble
         errors = self._lines.having("keep the disks")
         left_out = self._lines.having("left out")
-        is_held_back = "feature.level.max" in dict(self.stops.given)
+        is_held_back = self.stops.is_held_back
         if trouble in ("", "return") and not is_held_back and (lost or errors or left_out):
             raise Violation(WHOLE, f"lost: {lost}\n{errors}\n{left_out}")
         if trouble == "kill" and is_held_back:
