@@ -268,3 +268,28 @@ async def test_a_node_waits_for_other_marks_only_while_all_drain_and_a_majority_
 
         await nodes[2]._stopping().mark()
         await waiting
+
+
+async def test_a_node_that_has_led_nothing_redirects_no_clients(tmp_path):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(1, 2)
+        await nodes[2].drain()
+        assert nodes[2].image.is_stopping(2)
+        assert not nodes[2].led.moves.is_redirecting
+
+
+async def test_a_node_waits_to_be_dropped_only_while_the_leaders_make_progress(tmp_path, monkeypatch):
+    counts = [3, 2, 2, 1, 0]
+
+    def count_followed():
+        yield
+        return counts.pop(0)
+
+    async with replicated_topic(tmp_path, 2) as nodes:
+        stop = nodes[2]._stopping()
+        with monkeypatch.context() as patch:
+            patch.setattr(stop, "_count_followed", count_followed)
+            patch.setattr(nodes[2].rollovers, "scaled_timeout_s", lambda _: -1)
+            await stop._wait_until_dropped()
+
+        assert counts == [1, 0]

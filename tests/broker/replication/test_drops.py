@@ -14,7 +14,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker import node
 from walrusmq.broker.assembly import stopping
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RemoveNode
+from walrusmq.broker.metadata.commands import CreateTopic, Drop, NewPartition, RemoveNode
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, moves
 from walrusmq.broker.repair.replica_reads import ReplicaReads
@@ -284,3 +284,15 @@ async def test_a_leader_drops_only_absent_followers_and_only_while_enough_member
         assert planned(second_stops, (leader.image, "feature_level", 8)) is None
         assert planned(second_stops, (leader.lifecycle, "is_shutting_down", True)) is None
         assert planned(second_stops, (moves.Moves, "may_strand_readers", lambda *_: True)) is None
+
+
+async def test_a_drop_is_pending_only_while_its_follower_is_in_that_open_segment(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(1, 2)
+        is_pending = nodes[1].partitions.replication()._drops._is_pending
+        topic_id = nodes[1].image.topics_by_name["t"].id
+
+        assert is_pending(Drop(topic_id=topic_id, segment_id=1, followers=[2, 3]))
+        assert not is_pending(Drop(topic_id=topic_id, segment_id=1, followers=[3]))
+        assert not is_pending(Drop(topic_id=topic_id, segment_id=0, followers=[2]))
+        assert not is_pending(Drop(topic_id=bytes(16), segment_id=1, followers=[2]))

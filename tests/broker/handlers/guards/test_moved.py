@@ -273,6 +273,20 @@ async def test_a_connection_is_sent_away_for_each_shard_by_itself(tmp_path: Path
         assert [await is_forwarded(group) for group in "ab"] == [False, False]
 
 
+async def test_a_refused_commit_sends_the_connection_away_for_one_more_shard(tmp_path: Path) -> None:
+    named = {"member_id": "m", "generation_id_or_member_epoch": 1}
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        for index in (0, 1):
+            await move(nodes, 2, index=index)
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            assert [await commit(wire, group, 5, **named) for group in "ab"] == [ErrorCode.NOT_COORDINATOR] * 2
+
+        assert [await commit(wire, group, 6, **named) for group in "ab"] == [ErrorCode.NOT_COORDINATOR] * 2
+        assert not nodes[1].metrics.forwarded
+
+
 @pytest.mark.parametrize("count", [1, SHORT_ELEMENTS + 1])
 def test_a_refusal_is_found_in_the_last_part_of_a_response(count: int) -> None:
     def is_refusal(code: ErrorCode) -> bool:
