@@ -19,8 +19,9 @@ from pathlib import Path
 
 from confluent_kafka.cimpl import NewTopic
 
+from benchmarks.cpu_limit import cpu_limit
 from benchmarks.local_cluster import LocalNode
-from benchmarks.overload import GIVE_UP_S, PARTITIONS, TOPIC, Load, cpu_limit
+from benchmarks.overload import GIVE_UP_S, PARTITIONS, TOPIC, Load
 from benchmarks.report import machine
 
 SIZES = (1, 3, 6)

@@ -10,22 +10,18 @@ dropped, a record fails, or the latency stays high once the backlog is gone. It 
 from __future__ import annotations
 
 import argparse
-import contextlib
 import math
-import os
-import signal
 import statistics
 import sys
-import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.cimpl import NewTopic
 
+from benchmarks.cpu_limit import cpu_limit
 from benchmarks.local_cluster import LocalNode, local_cluster
-from benchmarks.process import own_cpu_s
 from benchmarks.report import machine
 from benchmarks.target import logged
 
@@ -35,8 +31,6 @@ PRODUCERS = 4
 VALUE = bytes(100)
 FACTORS = (1, 2, 5)
 TICK_S = 0.005
-PERIOD_S = 0.1
-"""A node may save up its CPU for this long, as under Linux's limit."""
 SATURATING_RECORDS = 4000
 """This many records in flight keep the nodes busy, while their capacity is measured."""
 CALM_RATE = 30
@@ -111,36 +105,6 @@ class Load:
         return statistics.median(self._latencies_s)
 
 
-def _throttle(pid: int, cores: float, is_over: threading.Event) -> None:
-    allowed_s = own_cpu_s(pid)
-    checked_s = time.monotonic()
-    while not is_over.wait(TICK_S):
-        now_s = time.monotonic()
-        used_s = own_cpu_s(pid)
-        allowed_s = min(allowed_s + (now_s - checked_s) * cores, used_s + PERIOD_S * cores)
-        allowed_s = max(allowed_s, used_s - PERIOD_S * cores)
-        checked_s = now_s
-        os.kill(pid, signal.SIGSTOP if used_s > allowed_s else signal.SIGCONT)
-
-    os.kill(pid, signal.SIGCONT)
-
-
-@contextlib.contextmanager
-def cpu_limit(nodes: Sequence[LocalNode], cores: float) -> Iterator[None]:
-    """Pause each node whenever it has used up its share of the CPU."""
-    is_over = threading.Event()
-    threads = [threading.Thread(target=_throttle, args=(node.pid, cores, is_over)) for node in nodes]
-    for thread in threads:
-        thread.start()
-
-    try:
-        yield
-    finally:
-        is_over.set()
-        for thread in threads:
-            thread.join()
-
-
 def _dropped_followers(nodes: Sequence[LocalNode]) -> int:
     return sum(logged(node.folder).count("no longer follows") for node in nodes)
 
@@ -169,7 +133,7 @@ def measure(cores: float, seconds: float) -> tuple[float, float, list[Row]]:
         load = Load(nodes)
         load.offer(rate=1000, seconds=1)  # opens the connections and the files
 
-        with cpu_limit(nodes, cores):
+        with cpu_limit(nodes, cores, evens_out_speed=True):
             latency_s = load.calm_latency_s(seconds / 2)
             capacity, _ = load.offer(math.inf, seconds, SATURATING_RECORDS)
             rows = [_overload(nodes, load, factor, capacity, seconds) for factor in FACTORS]
@@ -180,7 +144,7 @@ def measure(cores: float, seconds: float) -> tuple[float, float, list[Row]]:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Print the table. Returns 1 if the nodes don't withstand an overload."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--cores", type=float, default=0.2, help="each node's CPU limit")
+    parser.add_argument("--cores", type=float, default=0.2, help="each node's CPU limit at the start")
     parser.add_argument("--seconds", type=float, default=8, help="how long each load is offered")
     options = parser.parse_args(arguments)
     if min(options.cores, options.seconds) <= 0:
