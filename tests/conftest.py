@@ -215,3 +215,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def large_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a backlog fill a response of any size, as fresh records do, for tests that must fill a socket's buffers."""
     monkeypatch.setattr("walrusmq.segments.log.verification.BUDGET_BYTES", 1 << 30)
+
+
+@pytest.fixture
+def children_without_coverage(monkeypatch: pytest.MonkeyPatch) -> None:
+    """coverage.py would add its own imports and memory to those of a child process."""
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)

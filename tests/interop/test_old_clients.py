@@ -120,7 +120,7 @@ def test_librdkafka_from_2021(broker: BrokerProcess, topic: str, tmp_path: Path)
     check_client(interpreter, LIBRDKAFKA, broker, topic)
 
 
-@pytest.mark.usefixtures("rolls_over")
-def test_the_oldest_librdkafka_for_this_python(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
+def test_the_oldest_librdkafka_for_this_python(broker: BrokerProcess, topic: str, tmp_path: Path, request) -> None:
     interpreter = old_environment(tmp_path / "venv", sys.executable, "confluent-kafka<=2.6")
+    request.getfixturevalue("rolls_over")  # only now, since a Python without such a wheel skips the test
     check_client(interpreter, LIBRDKAFKA, broker, topic)

@@ -65,6 +65,7 @@ def measure(broker: BrokerProcess, address: str) -> tuple[float, float]:
     return min(costs), memory_mb
 
 
+@pytest.mark.usefixtures("children_without_coverage")
 def test_an_empty_broker_starts_fast_and_uses_little_memory(tmp_path: Path) -> None:
     address = free_address()
     cost, memory_mb = measure(BrokerProcess(tmp_path, {"listen": address}, installed_command()), address)

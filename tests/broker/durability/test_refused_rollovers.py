@@ -18,6 +18,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.disk.disk_health import DiskHealth
 from walrusmq.segments.rollover_reason import RolloverReason
 
 METADATA = "/metadata/"
@@ -53,7 +54,9 @@ async def test_a_rollover_is_retried_and_seals_the_segment_once(
     assert len(told) == 1, "logged once"
 
 
-async def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_path: Path) -> None:
+async def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_path: Path, monkeypatch) -> None:
+    # A periodic check during the failure would keep the node unready for seconds after it.
+    monkeypatch.setattr(DiskHealth, "_schedule_check", lambda _: None)
     disk = CrashDisk(tmp_path)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")

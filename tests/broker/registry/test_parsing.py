@@ -1,7 +1,6 @@
 """Where schemas are parsed: small ones on a thread, and large ones in a process that may fail."""
 
 import json
-import os
 import sys
 import time
 
@@ -61,8 +60,9 @@ class Unpickled:
 
 @pytest.mark.slow
 async def test_work_that_ends_the_process_is_not_repeated_in_the_node(parser):
+    ending = Unpickled(exec, "import os; os._exit(9)")  # coverage.py's stand-in for _exit can't be pickled
     with pytest.raises(Refused, match="ended with the code 9"):
-        await parser.run(Sources.canonical, Source("AVRO", LARGE, {}, len(LARGE)), Unpickled(os._exit, 9))
+        await parser.run(Sources.canonical, Source("AVRO", LARGE, {}, len(LARGE)), ending)
     assert await canonical(parser, LARGE) == LARGE
 
 

@@ -361,6 +361,7 @@ def test_max_open_files_defaults_to_half_the_process_limit() -> None:
     assert Settings().max_open_files == min(soft_limit // 2, 16_384)
 
 
+@pytest.mark.usefixtures("children_without_coverage")
 def test_loading_settings_does_not_import_rarely_needed_modules() -> None:
     code = (
         "import sys; import walrusmq.broker.settings as s; s.Settings.load({'listen': '0'}, {'WALRUS_FSYNC': 'never'});"

@@ -167,6 +167,7 @@ def test_the_error_for_a_missing_library_names_the_extra_to_install(monkeypatch,
         assert error.value.code.name == "UNSUPPORTED_COMPRESSION_TYPE"
 
 
+@pytest.mark.usefixtures("children_without_coverage")
 def test_no_library_is_imported_before_its_codec_is_needed() -> None:
     program = (
         "import sys, walrusmq.protocol.records.batch\n"
