@@ -199,7 +199,7 @@ class Schema:
 class Request(Generic[T]):
     """Names a request's response for type checkers. `message` drops this base, so it costs nothing at run time."""
 
-    if not TYPE_CHECKING:
+    if not TYPE_CHECKING:  # pragma: no branch (always true at run time)
 
         def __class_getitem__(cls, response: object) -> type:
             return object

@@ -91,7 +91,7 @@ class ClusterActivity:
         answers = await self._ask_each(ids, silent)
         kept = [(node_id, self.nodes[node_id]) for node_id in silent if node_id in self.nodes]
 
-        for pause_s in (*RETRY_PAUSES_S, None):
+        for pause_s in (*RETRY_PAUSES_S, None):  # pragma: no branch (None ends the loop)
             reports = [report for _, report in kept + answers]
             unreported = await self._slicer.run(find_unreported(self._image, reports, self.transactional))
             if pause_s is None or not await self._find_owing_nodes(unreported, silent):

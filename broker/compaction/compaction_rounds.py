@@ -248,7 +248,8 @@ class CompactionRounds:
         except _SegmentsGone:
             return
         finally:
-            if not self._background.is_busy:  # the thread of an abandoned round may still use the keys
+            # The thread of an abandoned round may still use the keys.
+            if not self._background.is_busy:  # pragma: no branch (such a round leaves by its cancellation)
                 self._parts.slicer.work_off(newest.release_some)
 
         self._metrics.compactions += 1

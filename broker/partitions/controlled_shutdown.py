@@ -95,7 +95,7 @@ class PartitionMover:
         fewest = math.inf
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
 
-        for attempt in itertools.count():
+        for attempt in itertools.count():  # pragma: no branch (it has no end)
             if not (self.has_taker() and (partitions := await self.find(is_wanted))):
                 return
 

@@ -15,9 +15,9 @@ from support.waiting import PATIENCE_S, until
 from walrusmq import Producer
 from walrusmq.broker import node as node_module
 from walrusmq.broker.assembly import last_upload
-from walrusmq.broker.metadata.commands import MarkStopping
+from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
-from walrusmq.broker.object_store import backlog
+from walrusmq.broker.object_store import backlog, snapshots
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot
@@ -26,9 +26,11 @@ from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings import store_settings
 from walrusmq.broker.settings.store_settings import RestoreUrl
+from walrusmq.cli.storage import store as store_command
 from walrusmq.protocol.errors import BrokerNotAvailable, ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, Step
 from walrusmq.runtime.timing.time_slicer import run_to_end
+from walrusmq.segments.rollover_reason import RolloverReason
 
 ALARM = "keep the disks: a restore from the object store may lack the latest records of"
 
@@ -520,3 +522,64 @@ async def test_a_partitions_first_batch_counts_as_missing_while_it_is_written(tm
             patch.setattr(type(slow_writes), "is_writing", lambda *_: True)
             assert await nodes[1].object_store.hurry() == ["t-0"]
             assert await nodes[1].object_store.backlog.find_unrestorable() == ["t-0"]
+
+
+@pytest.mark.slow
+async def test_nodes_that_all_drain_store_everything_before_any_of_them_stops(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("walrusmq.broker.assembly.stopping.MARK_S", PATIENCE_S)
+    monkeypatch.setattr("walrusmq.broker.assembly.stopping.OTHER_MARKS_S", PATIENCE_S)
+    async with stored_cluster(tmp_path, 3, drain_on_stop_ms="1h") as nodes:
+        await nodes.create(1, 2, 3, retention_ms="-1")
+        await nodes.put(b"a")
+        draining = [NamedValue(name="node.draining", value="true")]
+        await nodes[1].proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=draining))
+        await until(lambda: all(node.settings.node_draining for node in nodes.values()))
+        await until(lambda: nodes[1]._majority.staying_nodes() == {1, 2, 3})
+
+        first = asyncio.create_task(nodes[1].drain())
+        await until(lambda: nodes[1].image.is_stopping(1))
+        done, _ = await asyncio.wait([first], timeout=0.1)
+        assert not done
+
+        await asyncio.gather(first, nodes[2].drain(), nodes[3].drain())
+        await nodes.kill(1, 2, 3)
+
+    assert await checked(tmp_path) == ([], True)
+    assert ALARM not in caplog.text
+    async with restored_node(tmp_path) as new:
+        assert await values(new) == [b"a"]
+
+
+async def test_the_check_counts_lost_segments_apart_from_an_incomplete_last_upload(tmp_path, capsys):
+    async with stored_cluster(tmp_path, 1) as nodes:
+        node = nodes[1]
+        await nodes.create(1, retention_ms="-1")
+        await nodes.put(b"a")
+        await node.rollovers.begin(node.led.get("t", 0), RolloverReason.MANUAL)
+        await until(lambda: nodes.partition().sealed[0].stored_key)
+
+        await node.object_store.pause()
+        await node.object_store.snapshots.store_last(["u-0"])
+        (segment,) = tmp_path.rglob(nodes.partition().sealed[0].stored_key)
+        segment.unlink()
+        store_command._print(await check_store(RestoreUrl.of(url_of(tmp_path)), settings(tmp_path)), "")
+
+    said = capsys.readouterr().out
+    assert "a restore would lack 1 segment\n" in said
+    assert "a last upload is incomplete" in said
+    assert "intact" not in said
+
+
+async def test_an_older_releases_snapshot_without_a_description_isnt_amended(tmp_path, monkeypatch):
+    async def read_older(*arguments):
+        return (await read_snapshot(*arguments))._replace(description=None)
+
+    async with stored_cluster(tmp_path, 1) as nodes:
+        store = nodes[1].object_store
+        await store.pause()
+        await store.snapshots.store_last()
+        with monkeypatch.context() as patch:
+            patch.setattr(snapshots, "read_snapshot", read_older)
+            await store.snapshots.amend_newest(["t-0"])
+
+        assert await checked(tmp_path) == ([], False)

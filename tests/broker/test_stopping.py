@@ -14,6 +14,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker import node as node_module
 from walrusmq.broker.assembly import stopping
+from walrusmq.broker.assembly.draining import Drain
 from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, RolloverSegment, SetConfigs
@@ -293,3 +294,102 @@ async def test_a_node_waits_to_be_dropped_only_while_the_leaders_make_progress(t
             await stop._wait_until_dropped()
 
         assert counts == [1, 0]
+
+
+@pytest.mark.traceback
+async def test_a_stop_goes_on_if_its_preparation_fails_and_needs_none_afterwards(tmp_path, monkeypatch, caplog):
+    async def fail(_):
+        raise RuntimeError("a bug")
+
+    async with replicated_topic(tmp_path, 1) as nodes:
+        node = nodes.pop(1)
+        monkeypatch.setattr(node, "_prepare_stop", fail)
+        await node.drain()
+        await node.stop()
+        await node.drain()
+
+    assert caplog.text.count("the preparation of the stop has failed") == 1
+
+
+async def test_a_drain_ends_when_its_node_goes_out_of_service(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(Drain, "_drain", lambda *_: asyncio.Event().wait())
+    async with replicated_topic(tmp_path, 2) as nodes:
+        node = nodes.pop(2)
+        draining = asyncio.create_task(Drain(node._parts, node.partitions).drain(PATIENCE_S))
+        monkeypatch.setattr("walrusmq.broker.assembly.draining.NO_MAJORITY_S", 2 * PATIENCE_S)
+        await node.stop()
+
+        assert not await draining
+        assert "drain.on.stop.ms has passed" not in caplog.text
+
+
+async def test_a_stop_is_recorded_once(tmp_path):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        commands = []
+        nodes[2].image.subscribe(lambda change: commands.append(type(change.command).__name__))
+        stop = nodes[2]._stopping()
+        stop._begin_marking()
+        stop._begin_marking()
+
+        await stop._marking.wait()
+        assert commands.count("MarkStopping") == 1
+
+
+async def test_a_partition_that_has_moved_before_its_turn_isnt_moved_again(tmp_path):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(2)
+        partition = nodes[2].led.get("t", 0)
+        await nodes[2].drain()
+        await until(lambda: partition.is_gone)
+
+        await nodes[2]._stopping()._mover._move_in_rounds([partition], 0)
+        assert (nodes.partition().open.id, nodes.partition().open.leader) == (2, 1)
+
+
+async def test_a_lost_follower_stays_a_member_if_it_is_back_or_the_cluster_stops(tmp_path):
+    async with replicated_topic(tmp_path, 2) as nodes:
+        await nodes.create(2, 1)
+        await nodes.put(b"a")
+        leader = nodes[2]
+        replication = leader.partitions.replication()
+        partition = leader.led.get("t", 0)
+        await replication._reconsider_loss((partition, 1))
+        assert not leader.rollovers._running
+
+        await nodes[1].drain()
+        await until(leader.lifecycle.is_cluster_stopping)
+        partition.followers.lose(1)
+        await replication._reconsider_loss((partition, 1))
+        assert not replication._drops._requested
+        assert not leader.rollovers._running
+
+
+async def test_a_node_that_shuts_down_begins_no_measurements(tmp_path, monkeypatch):
+    async with replicated_topic(tmp_path, 1) as nodes:
+        monitoring = nodes[1].monitoring
+        with monkeypatch.context() as patch:
+            patch.setattr(nodes[1].lifecycle, "is_shutting_down", True)
+            await monitoring._before_scrape()
+        assert monitoring._totals.started is None
+
+        await monitoring._before_scrape()
+        assert monitoring._totals.started is not None
+
+
+@pytest.mark.traceback
+async def test_a_failed_registration_is_fatal_unless_the_node_shuts_down(tmp_path, monkeypatch):
+    error = RuntimeError("a bug")
+    failures = []
+
+    async def fail():
+        raise error
+
+    async with replicated_topic(tmp_path, 1) as nodes:
+        node = nodes[1]
+        for is_shutting_down, expected in ((True, []), (False, [error])):
+            with monkeypatch.context() as patch:
+                patch.setattr(node.cluster.registration, "register", fail)
+                patch.setattr(node.lifecycle, "fail", failures.append)
+                patch.setattr(node.lifecycle, "is_shutting_down", is_shutting_down)
+                await node.cluster.registration._renew()
+            assert failures == expected

@@ -97,3 +97,20 @@ async def test_a_share_group_that_gets_only_some_records_is_told_of_the_rest(
         printed = capfd.readouterr()
         assert printed.out == "at hand\n"
         assert "has 2 unfinished records" in printed.err
+
+
+async def test_an_unreadable_segment_is_named_once(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unreadable = consume.Partitions.unreadable
+
+    async def look_twice(*arguments, **options):
+        await unreadable(*arguments, **options)
+        return await unreadable(*arguments, **options)
+
+    monkeypatch.setattr(consume.Partitions, "unreadable", look_twice)
+    monkeypatch.setattr(consume, "STORE_WAIT_S", 0)
+    async with held_downloads(tmp_path) as (node, _):
+        assert await start_consume(node) == FAILED
+
+    assert capfd.readouterr().err.count("can't read offset 0 of t-0") == 1

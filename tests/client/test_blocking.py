@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import contextlib
 import inspect
 import signal
 import subprocess
@@ -199,3 +200,34 @@ def test_a_call_works_or_gives_advice_and_no_record_is_lost(bootstrap: str, topi
     assert said in done.stdout + done.stderr if said else not done.stderr, done.stderr
     with Consumer(bootstrap, topic) as consumer:
         assert len(list(consumer.read(until="end"))) == stored
+
+
+def test_a_rebalance_listener_may_not_close_its_consumer(walrus: Broker) -> None:
+    errors = []
+
+    def close(_: object) -> None:
+        with pytest.raises(type(blocking.inside_a_listener())) as refused:
+            consumer.close()
+        errors.append(str(refused.value))
+
+    walrus.send("t", "a")
+    consumer = Consumer(walrus.bootstrap_servers, "t", group="g", on_assigned=close)
+    with consumer:
+        assert [record.value for record in consumer.read(until="end")] == [b"a"]
+    assert errors == [str(blocking.inside_a_listener())]
+
+
+def test_process_waits_for_a_handler_that_has_closed_the_consumer(walrus: Broker) -> None:
+    has_returned = threading.Event()
+    was_left_behind = []
+
+    def handle(_: object) -> None:
+        consumer.close()
+        was_left_behind.append(has_returned.wait(0.1))
+
+    walrus.send("t", "a")
+    with Consumer(walrus.bootstrap_servers, "t", group="g") as consumer, contextlib.suppress(client.Closed):
+        consumer.process(handle)
+
+    has_returned.set()
+    assert was_left_behind == [False]

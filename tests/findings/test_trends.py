@@ -88,6 +88,7 @@ async def test_a_partition_is_not_stuck_while_its_member_works_on_another(tmp_pa
         async with Admin(node.bootstrap_servers) as admin, Producer(node.bootstrap_servers) as producer:
             await producer.send("t", b"", partition=1)
             await admin.reset_group("g", {busy: 0, resting: 0})
+            await admin.reset_group("other", {busy: 0})
 
         member = await stable_member(wire, "g", session_timeout_ms=600_000, metadata=subscription("t"))
         identity = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}

@@ -1,10 +1,14 @@
 """A node says so if it would advertise a port that it has closed."""
 
+import asyncio
+
 import pytest
+from support.nodes.embedded import running_node
 from support.processes.broker_process import free_address
 from support.processes.patient_nodes import patient_cluster
 
 from walrusmq.blocking import Admin
+from walrusmq.broker.cluster import closed_ports
 from walrusmq.broker.cluster.closed_ports import check_advertised
 from walrusmq.broker.cluster.registration import network_key
 from walrusmq.broker.metadata.image_parts import NodeImage
@@ -83,3 +87,16 @@ def test_a_member_is_refused_at_each_start_until_it_follows_the_advice(tmp_path)
 def test_a_new_listener_and_an_address_given_by_name_get_only_a_warning_on_loopback_too(former, given, caplog):
     check(former | {"CLIENT": ("localhost", 9092)}, 9096, given, "127.0.0.1")
     assert "unless it leads to port 9096" in caplog.text
+
+
+@pytest.mark.parametrize("is_replayed", [False, True])
+async def test_a_registration_that_may_be_outdated_isnt_checked(tmp_path, monkeypatch, is_replayed):
+    given = {"listeners": "A://127.0.0.1:0", "listener_security_protocol_map": "A:PLAINTEXT"}
+    checks = []
+    async with running_node(tmp_path, advertised_listeners="A://localhost:19092", **given) as node:
+        with monkeypatch.context() as patch:
+            patch.setattr(node.proposer.log, "wait_until", lambda *_: asyncio.sleep(0, is_replayed))
+            patch.setattr(closed_ports, "check_advertised", lambda *arguments: checks.append(arguments))
+            await closed_ports.check_before_registering(node._parts, {})
+
+    assert bool(checks) == is_replayed

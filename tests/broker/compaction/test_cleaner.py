@@ -7,6 +7,7 @@ import errno
 import logging
 import os
 import shutil
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -19,7 +20,7 @@ from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.sealed_replicas import flip, log_of
 from support.timing.clocks import MovedClock
 from support.timing.counted_work import CountedFiles, counted
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 from support.wire.producing import put, put_batch
 from support.wire.reading import only_partition, read_compacted
 
@@ -539,3 +540,28 @@ async def test_a_round_frees_its_keys_in_steps(tmp_path: Path, monkeypatch: pyte
         await seal(node)
         await node.partitions.cleaner.compact_all()
         await until(lambda: not newest._shards)
+
+
+async def test_an_abandoned_round_leaves_its_keys_to_the_thread_that_still_uses_them(
+    tmp_path: Path, monkeypatch
+) -> None:
+    has_begun, may_end = threading.Event(), threading.Event()
+    worked_off = []
+
+    def collect_slowly(*_: object) -> None:
+        has_begun.set()
+        may_end.wait(PATIENCE_S)
+
+    monkeypatch.setattr(CompactedFiles, "collect_keys", collect_slowly)
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        await put_keyed(wire, ("a", "1"), ("a", "2"))
+        await seal(node)
+        await until(has_begun.is_set)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(type(node._parts.slicer), "work_off", lambda _, work: worked_off.append(work.__name__))
+            await node.partitions.cleaner.abandon()
+        may_end.set()
+
+    assert "release_some" not in worked_off

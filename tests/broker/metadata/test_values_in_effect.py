@@ -17,6 +17,8 @@ from walrusmq.broker.metadata.values_in_effect import pins_before_removal
 from walrusmq.broker.restore import new_image
 from walrusmq.broker.restore.old_defaults import keep_cluster_values
 from walrusmq.broker.settings import SETTINGS, Settings
+from walrusmq.broker.settings.config_rows import _setting_row
+from walrusmq.broker.settings.scopes import CLUSTER_SYNONYM
 
 RETENTION = "log.retention.ms"
 POLICY = "log.cleanup.policy"
@@ -275,3 +277,11 @@ def test_a_value_that_this_version_cant_read_is_no_contender():
     for texts, expected in ((("someday", "-1"), ["-1", "-1"]), (("someday",), [WEEK, "-1"])):
         state.image.contenders = {RETENTION: texts}
         assert state.in_effect() == expected
+
+
+@pytest.mark.parametrize(("text", "names"), [("-1", [CLUSTER_SYNONYM]), ("604800000", [])])
+def test_a_node_without_a_value_of_its_own_shows_the_clusters_unless_that_is_the_default(text, names):
+    name = "log.retention.ms"
+    settings = State(name, text, 10).start(2, None).settings(2)
+    synonyms = _setting_row(SETTINGS[name], settings, None).synonyms
+    assert [synonym.name for synonym in synonyms] == [*names, name]

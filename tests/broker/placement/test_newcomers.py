@@ -100,3 +100,13 @@ async def test_a_running_client_lists_all_groups_throughout_a_join(
             monkeypatch.setattr(newcomers, "UNKNOWN_FOR_S", 0)
             await until(lambda: count_moved(OFFSETS_TOPIC) == 2 and not old.image.pending_balance.since_index)
             assert await asyncio.to_thread(listed) == groups
+
+
+async def test_a_node_counts_as_new_if_the_time_of_its_identity_is_unknown(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        find_age_s = node.partitions._rebalancing._find_own_age_s
+        os.utime(tmp_path / "node.json", (0, 0))
+        assert find_age_s() > newcomers.UNKNOWN_FOR_S
+
+        (tmp_path / "node.json").unlink()
+        assert find_age_s() == 0

@@ -312,3 +312,22 @@ async def test_a_group_shows_the_partitions_of_its_members(tmp_path: Path, proto
             (member,) = json.loads((await get(node, "/members?group=g"))[2])["members"]
             assert (member["client"], member["host"], member["partitions"]) == ("ada", "127.0.0.1", {"t": [0, 1]})
         assert (await get(node, "/members?group=none"))[0] == 404
+
+
+@pytest.mark.parametrize("reading_s", [0, 600])
+async def test_a_search_that_skips_most_batches_finds_each_match_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reading_s: int
+) -> None:
+    monkeypatch.setattr(record_pages, "READING_S", reading_s)
+    monkeypatch.setattr(record_walk, "STRETCH_BYTES", 1000)
+    needles = [0, 97, 199, 250, 420, 599]
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 3, retention_ms="-1")
+        records = [(time, None, b"needle %d" % time if time in needles else b"hay", ()) for time in range(600)]
+        for first in range(0, 600, 5):
+            await put_whole_records(wire, records[first : first + 5], first // 200)
+
+        pages = await all_pages(node, True, find="needle", limit=20)
+
+    assert sorted(texts(*pages)) == sorted(f"needle {time}" for time in needles)
+    assert sum(page["searched"] for page in pages) == 600

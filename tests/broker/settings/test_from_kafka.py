@@ -198,6 +198,11 @@ def test_no_cluster_forms_beside_a_broker_that_runs_alone(host, broker_id, runni
         numbered(host, broker_id, **more)
 
 
+def test_a_machine_with_the_next_number_isnt_taken_for_a_broker(monkeypatch):
+    monkeypatch.setattr(zookeeper, "_exists", lambda name: name == "vm8.example.com")
+    assert "a cluster of its own" in said(numbered("vm7.example.com", 1))
+
+
 def test_brokers_whose_zookeepers_are_numbered_like_them_are_separate_clusters(monkeypatch):
     def start(*running):
         monkeypatch.setattr(zookeeper, "_exists", lambda name: name in running)

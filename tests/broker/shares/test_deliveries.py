@@ -499,3 +499,23 @@ async def test_a_dead_letter_waits_until_the_rejection_is_stored(node: Node, mon
         write(*held[0])
         assert await rejecting == OK
         await until(lambda: deliveries.counts.dead_letters == 1)
+
+
+@pytest.mark.direct
+async def test_a_node_that_shuts_down_neither_retries_a_write_nor_loads_a_queue(node: Node, monkeypatch) -> None:
+    tries = []
+
+    def refuse(*arguments: object) -> None:
+        tries.append(asyncio.get_running_loop().call_soon(arguments[-1], NotCoordinator("it is moving")))
+
+    await put([node], "t", b"0")
+    async with await Sharer.at(node) as member:
+        await member.take(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(node.services.share_store(), "write", refuse)
+            patch.setattr(node.lifecycle, "is_shutting_down", True)
+            assert await member.acknowledge((0, 0, ACCEPT)) == ErrorCode.REQUEST_TIMED_OUT
+            assert len(tries) == 1
+
+            (part,) = parts_of(await member.fetch())
+            assert part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER

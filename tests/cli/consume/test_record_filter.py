@@ -8,7 +8,8 @@ import pytest
 
 from walrusmq.blocking import Producer
 from walrusmq.cli import main
-from walrusmq.client import SchemaSerializer
+from walrusmq.cli.records import record_schemas
+from walrusmq.client import ClientError, SchemaSerializer
 
 KEY = {"type": "record", "name": "Key", "fields": [{"name": "id", "type": "int"}]}
 
@@ -117,3 +118,30 @@ def test_an_option_without_effect_is_named(run, walrus):
     assert "--dead-letter has no effect" in run("groups", "skip", "g", "--dead-letter", "d").err
     assert "no effect" not in run("groups", "skip", "g").err
     assert "--from-beginning has no effect" in run("consume", "t", "-g", "g", "--from-beginning").err
+
+
+def test_options_that_dont_apply_to_raw_records_or_queues_are_named(run, walrus):
+    walrus.send("t", "a")
+
+    assert "no effect with --raw" in run("consume", "t", "--raw", "--schema-registry", walrus.schema_registry_url).err
+    assert "--live has no effect" in run("groups", "reset", "q", "--share", "-t", "t", "--to", "1", "--live").err
+    assert "no effect" not in run("consume", "t", "-g", "new", "--from-beginning").err
+
+
+@pytest.mark.parametrize(("option", "value"), [("--find", ""), ("--share-group", " ")])
+def test_an_empty_option_is_refused(walrus, capsys, option, value):
+    assert main(["consume", "t", option, value, "-b", walrus.bootstrap_servers]) == 2
+    assert f"{option} needs a" in capsys.readouterr().err
+
+
+def test_a_search_still_decodes_if_its_first_question_about_the_registry_fails(run, walrus, monkeypatch):
+    async def fail(_):
+        raise ClientError("no answer")
+
+    with Producer(
+        walrus.bootstrap_servers, key_serializer=SchemaSerializer(walrus.schema_registry_url, KEY)
+    ) as producer:
+        producer.send("t", "wanted", key={"id": 12345})
+
+    monkeypatch.setattr(record_schemas, "announces_registry", fail)
+    assert run("consume", "t", "--find", "12345").out == "wanted\n"

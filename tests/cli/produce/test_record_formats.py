@@ -22,7 +22,7 @@ from support.seeds import seeds
 from walrusmq.blocking import Admin
 from walrusmq.cli import main
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.produce.csv_columns import advise_on_names
+from walrusmq.cli.produce.csv_columns import Columns, NewNames, advise_on_names
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
 
@@ -576,3 +576,11 @@ def test_a_column_with_an_equals_sign_can_be_renamed(run) -> None:
     Path("t.csv").write_text("id,paid=yes\n1,2\n")
     run("produce t -i t.csv --rename-column paid=yes=paid")
     assert json.loads(run("consume t").out) == {"id": "1", "paid": "2"}
+
+
+def test_a_made_up_name_is_reported_only_if_the_user_keeps_it():
+    notes = []
+    columns = Columns(["", "a", "a"], notes.append, NewNames(renamed=(("column_1", "id"),)))
+
+    assert columns.name_cells(["1", "2", "3"]) == {"id": "1", "a": "2", "a_2": "3"}
+    assert [note.partition(",")[0] for note in notes] == ["Column 3 repeats a name"]

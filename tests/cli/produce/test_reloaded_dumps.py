@@ -7,8 +7,12 @@ import time
 
 import pytest
 from confluent_kafka import Producer
+from support.nodes.embedded import running_node
 
+import walrusmq
 from walrusmq.cli import main
+from walrusmq.cli.produce import topic_fit
+from walrusmq.client import BrokerError
 
 
 @pytest.fixture
@@ -82,3 +86,11 @@ def test_a_retention_that_cant_be_read_counts_as_a_week(walrus, load, monkeypatc
 def test_empty_keys_may_lie_anywhere(walrus, load):
     walrus.create_topic("t", partitions=2)
     assert load("t", [{"key": "", "partition": index} for index in range(2)]) == ""
+
+
+async def test_the_settings_of_an_unknown_topic_are_given_up_and_other_errors_are_raised(tmp_path, monkeypatch):
+    monkeypatch.setattr(topic_fit, "CONFIG_RETRY_S", 0)
+    async with running_node(tmp_path) as node, walrusmq.Admin(node.bootstrap_servers) as admin:
+        assert await topic_fit._configs_of(admin, "unknown") == {}
+        with pytest.raises(BrokerError, match="INVALID_TOPIC"):
+            await topic_fit._configs_of(admin, "no name")

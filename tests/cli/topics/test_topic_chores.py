@@ -5,14 +5,17 @@ import re
 import shlex
 import time
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import confluent_kafka
 import pytest
+from support.nodes.embedded import running_node
 
 import walrusmq
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
-from walrusmq.cli.topics import command
+from walrusmq.cli.groups import topic_readers
+from walrusmq.cli.topics import command, listing, old_records
 from walrusmq.cli.topics.old_records import find_end_of_old
 from walrusmq.client import BrokerError, TopicPartition
 from walrusmq.client.network.connection import Connection
@@ -256,3 +259,40 @@ def test_both_commands_reach_all_leaders_of_a_cluster(run, monkeypatch):
         assert (records, replicas) == ("3", "3")
         assert run("topics purge t -y", bootstrap=bootstrap) == "purged 3 records from t\n"
         assert run("consume t", bootstrap=bootstrap) == ""
+
+
+@pytest.mark.parametrize(
+    ("error", "words"),
+    [(BrokerError(ErrorCode.NOT_COORDINATOR, "listing groups"), "can't be named"), (TimeoutError(), "takes too long")],
+)
+def test_a_purge_says_once_that_it_cant_name_the_readers(run, monkeypatch, error, words):
+    async def fail(_):
+        raise error
+
+    run("produce t a")
+    run("produce u a")
+    monkeypatch.setattr(topic_readers.TopicReaders, "_find", fail)
+    assert run("topics purge t u", code=1).count(words) == 1
+
+
+def test_a_purge_by_age_asks_again_for_records_that_the_leader_is_still_getting(run, walrus, monkeypatch):
+    fetch_once = old_records.fetch_once
+    empty = [SimpleNamespace(fetched=0, error=None)]
+
+    async def fetch_late(*arguments):
+        return empty.pop() if empty else await fetch_once(*arguments)
+
+    run("topics create t")
+    send_aged(walrus, "oun")
+    monkeypatch.setattr(old_records, "fetch_once", fetch_late)
+    assert run("topics purge t -y --older-than 1h") == "purged 1 record from t\n"
+
+
+async def test_a_refused_size_is_unknown_and_not_zero(tmp_path):
+    given = {"authorizer": "standard", "allow_everyone_if_no_acl_found": True}
+    async with running_node(tmp_path, **given) as node, walrusmq.Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("t")
+        assert await listing._find_sizes(admin, {"t": None}) == {"t": 0}
+
+        await admin.create_acls([walrusmq.Acl.allow("User:bob", "describe", cluster=True)])
+        assert await listing._find_sizes(admin, {"t": None}) == {}

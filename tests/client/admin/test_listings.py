@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.metadata.made_up_images import image_with
@@ -15,7 +16,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.activity import cluster_activity
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
-from walrusmq.broker.activity.unreported import find_unreported
+from walrusmq.broker.activity.unreported import Unreported, find_unreported
 from walrusmq.broker.coordination import shards
 from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.gateway.by_name import MAX_LISTING_ROUNDS
@@ -263,3 +264,64 @@ def test_reports_lack_the_shards_and_the_used_partitions_that_none_of_them_names
     assert lacking(image_with(partitions=3, sealed=[(1,)]), first, ListedShards()) == ([], [1, 2])
     assert lacking(image_with(partitions=2), ListedShards(count=0)) == ([0, 1], [])
     assert lacking(image_with(dead=[1]), ListedShards()) == ([0], [])
+
+
+async def test_a_gateway_lists_all_groups_at_level_9(tmp_path: Path) -> None:
+    given = {"gateway_listen": "127.0.0.1:0", "feature_level_max": 9}
+    async with moving_groups(tmp_path, **given) as (nodes, _), await Wire.through(nodes[1]) as wire:
+        await move(nodes, 2)
+        assert sorted(group.group_id for group in (await wire.ask(ListGroupsRequest(), 0)).groups) == ["a", "b"]
+
+
+async def test_during_a_failover_the_live_members_owe_a_report(tmp_path: Path) -> None:
+    image = image_with(members=(1, 2, 3), dead=[1])
+    topic_id = image.topics_by_name["t"].id
+    unreported = Unreported(partitions=[(bytes(16), 0), (topic_id, 1), (topic_id, 0)])
+
+    async with running_node(tmp_path) as node:
+        activity = ClusterActivity(node.services, node.monitoring.diagnostics._own_activity(), include_health=False)
+        activity._image = image
+        assert await activity._find_owing_nodes(Unreported(), {}) == set()
+
+        activity._failovers = SimpleNamespace(is_under_way=lambda _: True)
+        assert await activity._find_owing_nodes(unreported, {}) == {2, 3}
+        assert await activity._find_owing_nodes(unreported, {3: "it doesn't answer"}) == {2}
+
+
+async def test_a_stopping_node_starts_no_coordinator_for_a_report(tmp_path: Path, monkeypatch) -> None:
+    async with running_node(tmp_path) as node:
+        own = node.monitoring.diagnostics._own_activity()
+        with monkeypatch.context() as patch:
+            patch.setitem(node.image.topics_by_name, OFFSETS_TOPIC, image_with().topics_by_name["t"])
+            patch.setattr(node.services.fetches, "is_ending_waits", True)
+            await own._add_groups(DescribeActivityResponse())
+
+        assert node.services.groups.started is None
+
+
+@pytest.mark.parametrize("kind", ["groups", "transactions"])
+def test_an_incomplete_listing_is_never_called_empty(walrus, monkeypatch, capsys, kind) -> None:
+    command = [kind, "list", "-b", walrus.bootstrap_servers]
+    assert main(command) == 0
+    assert "There are no" in capsys.readouterr().err
+
+    monkeypatch.setattr(listings, "PATIENCE_S", 0)
+    monkeypatch.setattr(listings.Listing, "gap", "some may be missing")
+    assert main(command) == 0
+    assert capsys.readouterr().err == "Warning: some may be missing.\n"
+
+
+async def test_a_copy_says_if_it_cant_check_the_listing(tmp_path: Path, monkeypatch, capsys) -> None:
+    given = {"authorizer": "standard", "allow_everyone_if_no_acl_found": True}
+    name_no_shards(monkeypatch)
+    async with (
+        running_node(tmp_path / "source", **given) as source,
+        running_node(tmp_path / "target") as target,
+        Admin(source.bootstrap_servers) as admin,
+    ):
+        await admin.create_topic("t")
+        await admin.create_acls([Acl.allow("User:bob", "read", topic=OFFSETS_TOPIC)])
+        command = ["copy", "--all", "--from", source.bootstrap_servers, "--to", target.bootstrap_servers]
+        assert await asyncio.to_thread(main, command) == 0
+
+    assert "would go unnoticed" in "".join(capsys.readouterr())

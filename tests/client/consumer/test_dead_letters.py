@@ -57,3 +57,12 @@ async def test_a_retention_of_zero_is_not_endless(address, now_ms):
 
     (letter,) = await read_records(address, "dead")
     assert letter.timestamp >= now_ms
+
+
+async def test_a_retention_that_the_broker_doesnt_name_counts_as_a_day(address, now_ms, monkeypatch):
+    monkeypatch.setattr(dead_letters, "RETENTION", "no.such.config")
+    async with Producer(address) as producer:
+        for hours in 2, 3:
+            await DeadLetters(producer, "dead").send(Record("t", 0, 0, now_ms - hours * HOUR_MS, None, b""), "why")
+
+    assert [letter.timestamp < now_ms for letter in await read_records(address, "dead")] == [True, False]

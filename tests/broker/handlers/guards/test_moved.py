@@ -12,7 +12,7 @@ from support.nodes.moving_groups import move, moving_groups
 from support.waiting import PATIENCE_S, until
 from support.wire.group_members import commit, committed, fetch_error, stable_member
 
-from walrusmq import Acl, Consumer
+from walrusmq import Acl, Admin, Consumer
 from walrusmq.broker.coordination import shards
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.listener import FORWARDED
@@ -24,9 +24,11 @@ from walrusmq.broker.handlers.guards.moved_parts import is_refused
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import SHORT_ELEMENTS
+from walrusmq.cli.kafka_tools import clients as kafka_tools
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.create_topics import CreatableTopic
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsPartition,
@@ -297,3 +299,31 @@ def test_a_refusal_is_found_in_the_last_part_of_a_response(count: int) -> None:
 
     expected = {"NOT_COORDINATOR", "NOT_LEADER_OR_FOLLOWER", "COORDINATOR_LOAD_IN_PROGRESS"}
     assert {code.name for code in ErrorCode if is_refusal(code)} == expected
+
+
+async def test_unknown_partitions_dont_keep_a_request_from_following_a_move(tmp_path: Path) -> None:
+    topics = [TopicRequest(name="unknown", partition_indexes=[0]), TopicRequest(name="t", partition_indexes=[2, 0])]
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        await move(nodes, 2, "t")
+        answer = await wire.ask(APIS["DescribeProducers"].request(topics=topics), 0)
+
+    unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    codes = {
+        (topic.name, part.partition_index): part.error_code for topic in answer.topics for part in topic.partitions
+    }
+    assert codes == {("unknown", 0): unknown, ("t", 2): unknown, ("t", 0): 0}
+
+
+async def test_kafkas_tools_find_a_moved_coordinator_even_if_nothing_is_forwarded(tmp_path: Path) -> None:
+    request = APIS["OffsetDelete"].request(group_id="b")
+    async with moving_groups(tmp_path, feature_level_max=9) as (nodes, admin):
+        await admin.group_offsets("b")
+        await move(nodes, 2)
+        assert (await kafka_tools.ask(admin, "deleting offsets", request, coordinator="b")).error_code == 0
+
+
+async def test_kafkas_tools_retry_a_request_that_any_node_may_answer(walrus) -> None:
+    request = APIS["CreateTopics"].request(topics=[CreatableTopic(name="t", num_partitions=1, replication_factor=1)])
+    walrus.fail("CreateTopics", error="NOT_CONTROLLER")
+    async with Admin(walrus.bootstrap_servers) as admin:
+        assert (await kafka_tools.ask(admin, "creating t", request, "topics")).topics[0].error_code == 0
