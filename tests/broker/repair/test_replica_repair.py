@@ -326,6 +326,7 @@ async def test_a_group_loads_although_its_coordinators_replica_is_damaged(tmp_pa
             assert await committed(wire, "g") == (8, "")
 
 
+@pytest.mark.slow
 async def test_a_missing_last_replica_may_come_back_until_its_node_leaves(tmp_path, caplog):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one, two, _ = nodes

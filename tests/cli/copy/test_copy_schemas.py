@@ -80,6 +80,7 @@ def register_odd_schemas(broker):
     ask(broker, "PUT", "/config", {"compatibility": "FULL"})
 
 
+@pytest.mark.slow
 def test_a_registry_arrives_with_its_ids_and_a_second_run_brings_what_is_new(source, target, copy):
     register_odd_schemas(source)
     source.send("a", "x")
