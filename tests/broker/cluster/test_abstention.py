@@ -111,6 +111,7 @@ async def test_doctor_doesnt_advise_starting_a_node_that_runs_and_abstains(tmp_p
         starting = asyncio.create_task(copy.start())
         try:
             await until(lambda: hasattr(copy.proposer, "log") and others(two).peers.transport.is_up(3))
+            await until(lambda: others(copy).peers._is_open)  # it accepts connections before it answers requests
             cluster = await described(admin)
         finally:
             starting.cancel()
