@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import pprint
 import signal
@@ -32,14 +33,20 @@ def _probe_s() -> float:
     return time.thread_time() - began_s
 
 
+@functools.cache
+def _first_probe_s() -> float:
+    """What a probe took at the start of the run. All limits refer to it, so that their rates can be compared."""
+    return statistics.fmean(_probe_s() for _ in range(PROBES))
+
+
 class _Limit:
     def __init__(self, cores: float) -> None:
         self._cores = cores
         self.is_over = threading.Event()
 
     def follow_speed(self) -> None:
-        probes_s = deque((_probe_s() for _ in range(PROBES)), maxlen=PROBES)
-        work_per_s = self._cores / statistics.fmean(probes_s)
+        work_per_s = self._cores / _first_probe_s()
+        probes_s = deque([_first_probe_s()] * PROBES, maxlen=PROBES)
 
         while not self.is_over.is_set():
             probes_s.append(_probe_s())
@@ -62,16 +69,15 @@ class _Limit:
 
 
 @contextlib.contextmanager
-def cpu_limit(nodes: Sequence[LocalNode], cores: float, *, evens_out_speed: bool = False) -> Iterator[None]:
+def cpu_limit(nodes: Sequence[LocalNode], cores: float) -> Iterator[None]:
     """Pause each node whenever it has used up its share of the CPU.
 
-    On a shared host, a core's speed can halve within seconds. With ``evens_out_speed``, the share follows that, so that
-    it always buys as much work as at the start.
+    On a shared host, a core's speed can halve within seconds. The share follows that, so that it always buys as much
+    work as at the start of the run.
     """
     limit = _Limit(cores)
     threads = [threading.Thread(target=limit.throttle, args=(node.pid,)) for node in nodes]
-    if evens_out_speed:
-        threads.append(threading.Thread(target=limit.follow_speed))
+    threads.append(threading.Thread(target=limit.follow_speed))
     for thread in threads:
         thread.start()
 

@@ -133,7 +133,7 @@ def measure(cores: float, seconds: float) -> tuple[float, float, list[Row]]:
         load = Load(nodes)
         load.offer(rate=1000, seconds=1)  # opens the connections and the files
 
-        with cpu_limit(nodes, cores, evens_out_speed=True):
+        with cpu_limit(nodes, cores):
             latency_s = load.calm_latency_s(seconds / 2)
             capacity, _ = load.offer(math.inf, seconds, SATURATING_RECORDS)
             rows = [_overload(nodes, load, factor, capacity, seconds) for factor in FACTORS]
@@ -154,7 +154,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     best_rate = max(capacity, *(row.rate for row in rows))
 
     sys.stdout.write(
-        f"{machine()}\n\nWith {options.cores:g} cores each, the nodes take {capacity:,.0f} requests a second. "
+        f"{machine()}\n\nEach node gets the work that {options.cores:g} cores did at the start. "
+        f"They take {capacity:,.0f} requests a second. "
         f"Under a light load, the median latency is {latency_s * 1000:.1f} ms.\n\n"
         "| offered | requests a second | of the best rate | backlog gone after, s | followers dropped | records failed "
         "| latency afterwards, ms |\n|---|---|---|---|---|---|---|\n"
