@@ -65,9 +65,17 @@ async def test_consume_waits_for_a_download(tmp_path: Path, capfd: pytest.Captur
         assert capfd.readouterr().out == "stored\nlocal\n"
 
 
+@pytest.mark.parametrize("looks", [1, 2])
 async def test_consume_names_the_records_that_the_store_never_delivers(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, looks: int
 ) -> None:
+    unreadable = consume.Partitions.unreadable
+
+    async def look(*arguments, **options):
+        answers = [await unreadable(*arguments, **options) for _ in range(looks)]
+        return answers[-1]
+
+    monkeypatch.setattr(consume.Partitions, "unreadable", look)
     monkeypatch.setattr(consume, "STORE_WAIT_S", 0)
     async with held_downloads(tmp_path) as (node, _):
         assert await start_consume(node) == FAILED
@@ -75,6 +83,7 @@ async def test_consume_names_the_records_that_the_store_never_delivers(
     printed = capfd.readouterr()
     assert printed.out == "local\n"
     assert "can't read offset 0 of t-0: the object store is slow" in printed.err
+    assert printed.err.count("can't read offset 0 of t-0") == 1
 
 
 async def test_a_share_group_that_gets_nothing_is_told_of_its_backlog(
@@ -97,20 +106,3 @@ async def test_a_share_group_that_gets_only_some_records_is_told_of_the_rest(
         printed = capfd.readouterr()
         assert printed.out == "at hand\n"
         assert "has 2 unfinished records" in printed.err
-
-
-async def test_an_unreadable_segment_is_named_once(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    unreadable = consume.Partitions.unreadable
-
-    async def look_twice(*arguments, **options):
-        await unreadable(*arguments, **options)
-        return await unreadable(*arguments, **options)
-
-    monkeypatch.setattr(consume.Partitions, "unreadable", look_twice)
-    monkeypatch.setattr(consume, "STORE_WAIT_S", 0)
-    async with held_downloads(tmp_path) as (node, _):
-        assert await start_consume(node) == FAILED
-
-    assert capfd.readouterr().err.count("can't read offset 0 of t-0") == 1

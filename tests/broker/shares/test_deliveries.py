@@ -55,6 +55,17 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
         yield started
 
 
+def refuse_writes(node: Node, patch: pytest.MonkeyPatch) -> list[asyncio.Handle]:
+    """Make the store refuse each write. The list grows by one with each try."""
+    tries = []
+
+    def refuse(*arguments: object) -> None:
+        tries.append(asyncio.get_running_loop().call_soon(arguments[-1], NotCoordinator("it is moving")))
+
+    patch.setattr(node.services.share_store(), "write", refuse)
+    return tries
+
+
 def backlogs(node: Node) -> list[tuple[int, int]]:
     return [(each.backlog, each.in_flight) for each in node.services.shares().queues()]
 
@@ -282,13 +293,8 @@ async def test_nothing_is_confirmed_or_delivered_until_the_state_is_stored(
     await put([node], "t", b"0")
     async with await Sharer.at(node) as a, await Sharer.at(node, "b") as b:
         await a.take(1)
-        store, tries = node.services.share_store(), []
-
-        def refuse(*arguments: object) -> None:
-            tries.append(asyncio.get_running_loop().call_soon(arguments[-1], NotCoordinator("it is moving")))
-
         with monkeypatch.context() as patch:
-            patch.setattr(store, "write", refuse)
+            refuse_writes(node, patch)
             patch.setattr(led_queue, "STORE_WAIT_S", 0)
             assert await a.acknowledge((0, 0, ACCEPT)) == ErrorCode.REQUEST_TIMED_OUT
             assert await a.acknowledge((0, 0, ACCEPT)) == ErrorCode.REQUEST_TIMED_OUT  # although it is below the start
@@ -503,16 +509,11 @@ async def test_a_dead_letter_waits_until_the_rejection_is_stored(node: Node, mon
 
 @pytest.mark.direct
 async def test_a_node_that_shuts_down_neither_retries_a_write_nor_loads_a_queue(node: Node, monkeypatch) -> None:
-    tries = []
-
-    def refuse(*arguments: object) -> None:
-        tries.append(asyncio.get_running_loop().call_soon(arguments[-1], NotCoordinator("it is moving")))
-
     await put([node], "t", b"0")
     async with await Sharer.at(node) as member:
         await member.take(1)
         with monkeypatch.context() as patch:
-            patch.setattr(node.services.share_store(), "write", refuse)
+            tries = refuse_writes(node, patch)
             patch.setattr(node.lifecycle, "is_shutting_down", True)
             assert await member.acknowledge((0, 0, ACCEPT)) == ErrorCode.REQUEST_TIMED_OUT
             assert len(tries) == 1

@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 from support.processes.broker_process import free_port
 
+from walrusmq import Admin
+from walrusmq.cli.kafka_tools.clients import ask
 from walrusmq.kafka_images.commands.kafka_tools import main
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.testing import Broker
 
 
@@ -44,3 +47,10 @@ def test_a_flag_without_effect_is_named(broker: Broker, capsys: pytest.CaptureFi
 def test_everything_else_fails_and_says_so(line: str, advice: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(line.split()) == 2
     assert advice in capsys.readouterr().err
+
+
+async def test_a_request_that_any_node_may_answer_is_retried(walrus: Broker) -> None:
+    request = CreateTopicsRequest(topics=[CreatableTopic(name="t", num_partitions=1, replication_factor=1)])
+    walrus.fail("CreateTopics", error="NOT_CONTROLLER")
+    async with Admin(walrus.bootstrap_servers) as admin:
+        assert (await ask(admin, "creating t", request, "topics")).topics[0].error_code == 0

@@ -48,6 +48,10 @@ IN_TURN = -1.0
 GROUP = "readers"
 
 
+def _is_together(gap_s: float) -> bool:
+    return 0 <= gap_s <= TOGETHER_S
+
+
 class Stops(NamedTuple):
     """The nodes in the order of their signals, and the seconds before each signal but the first."""
 
@@ -64,7 +68,7 @@ class Stops(NamedTuple):
 
     def is_outlived(self, place: int) -> bool:
         """Whether the next signal comes clearly later than the one at this place of the order."""
-        return place < len(self.gaps_s) and not 0 <= self.gaps_s[place] <= TOGETHER_S
+        return place < len(self.gaps_s) and not _is_together(self.gaps_s[place])
 
 
 class _Lines(logging.Handler):
@@ -220,7 +224,7 @@ class StopWorld(StoreWorld):
                 self._await_exits()
             self._pause(bool(place) if gap_s == IN_TURN else gap_s)
 
-            if 2 * len(staying) > len(self._voters) and not 0 <= gap_s <= TOGETHER_S:
+            if 2 * len(staying) > len(self._voters) and not _is_together(gap_s):
                 partitions = self.clusters[0].image.partitions() if gap_s == IN_TURN else ()
                 self._members = {(topic.id, index): each.open.members for topic, index, each in partitions}
 

@@ -12,7 +12,7 @@ from support.nodes.moving_groups import move, moving_groups
 from support.waiting import PATIENCE_S, until
 from support.wire.group_members import commit, committed, fetch_error, stable_member
 
-from walrusmq import Acl, Admin, Consumer
+from walrusmq import Acl, Consumer
 from walrusmq.broker.coordination import shards
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.listener import FORWARDED
@@ -28,7 +28,6 @@ from walrusmq.cli.kafka_tools import clients as kafka_tools
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
-from walrusmq.protocol.messages.create_topics import CreatableTopic
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsPartition,
@@ -320,10 +319,3 @@ async def test_kafkas_tools_find_a_moved_coordinator_even_if_nothing_is_forwarde
         await admin.group_offsets("b")
         await move(nodes, 2)
         assert (await kafka_tools.ask(admin, "deleting offsets", request, coordinator="b")).error_code == 0
-
-
-async def test_kafkas_tools_retry_a_request_that_any_node_may_answer(walrus) -> None:
-    request = APIS["CreateTopics"].request(topics=[CreatableTopic(name="t", num_partitions=1, replication_factor=1)])
-    walrus.fail("CreateTopics", error="NOT_CONTROLLER")
-    async with Admin(walrus.bootstrap_servers) as admin:
-        assert (await kafka_tools.ask(admin, "creating t", request, "topics")).topics[0].error_code == 0
