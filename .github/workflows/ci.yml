@@ -11,7 +11,7 @@ jobs:
         include:
           - system: ubuntu-latest
             command: sudo -E env "PATH=$PATH" .ci/run
-          - { system: macos-latest, command: ./run-tests }
+          - { system: macos-latest, command: "./run-tests -m 'not slow and not soak and not containers'" }
           - system: windows-latest
             command: >-
               python -m pip install -r .ci/windows-packages.txt &&

@@ -21,6 +21,8 @@ import walrusmq.blocking
 import walrusmq.client
 from walrusmq.testing.nodes.local_broker import LocalBroker
 
+pytestmark = pytest.mark.medium
+
 try:
     from kafka.net.sasl.oauth import AbstractTokenProvider
 except ImportError:  # before version 3

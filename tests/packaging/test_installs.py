@@ -127,7 +127,7 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
         assert ("tests/constraints.txt tests/constraints.txt" in calls) == (".[test]" in calls)
         return re.findall(rf"^{re.escape(str(clone))} .*(\.\[test]|pytest -m .*)$", calls, re.MULTILINE)
 
-    short = "pytest -m not slow and not soak and not containers -k a or b"
+    short = "pytest -m not medium and not slow and not soak and not containers -k a or b"
     assert pip_and_pytest() == [".[test]", short]
     assert pip_and_pytest() == [short]
     assert pip_and_pytest("--all", "-x") == ["pytest -m not soak and not containers -k a or b -x"]

@@ -59,7 +59,7 @@ async def test_only_whoever_can_read_the_secret_joins(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("order", [(0, 1, 2), (2, 1, 0)])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_running_cluster_gets_a_secret_node_by_node_and_then_requires_it(order, tmp_path):
     async with three_nodes(tmp_path) as first, AsyncExitStack() as stack:
         nodes = list(first)

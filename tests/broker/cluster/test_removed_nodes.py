@@ -22,6 +22,8 @@ from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from walrusmq.runtime.network.address import Address
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture
 def patient_notice(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -108,7 +110,6 @@ async def test_a_node_that_never_joined_can_only_be_removed_once(tmp_path: Path)
         assert (await node.cluster.remove_node(1)).message.startswith("node 1 is the only voter")
 
 
-@pytest.mark.slow
 async def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,6 +19,8 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.records.batch import Record, encode_batch
 
+pytestmark = pytest.mark.medium
+
 SETTINGS: dict[str, Any] = {
     "log_cleaner_backoff_ms": 20,
     "log_cleaner_min_cleanable_ratio": 0,

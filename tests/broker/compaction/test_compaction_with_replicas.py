@@ -47,6 +47,8 @@ from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS, PartitionFolder
 from walrusmq.segments.rollover_reason import RolloverReason
 
+pytestmark = pytest.mark.medium
+
 BY_HAND = {**SETTINGS, **PATIENT, "log_cleaner_backoff_ms": 600_000}
 UNSCRUBBED = {**BY_HAND, "scrub_bytes_per_second": 0}
 KEPT = [b"b1", b"a2", b"c1"]
@@ -325,7 +327,6 @@ async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction_unless_
         assert offsets_of(one) == [1, 3, 4, 5]
 
 
-@pytest.mark.slow
 async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied_has_every_key(tmp_path):
     back_up = partial(shutil.copytree, copy_function=copy_if_there)
     async with three_nodes(tmp_path, **BY_HAND) as nodes:

@@ -180,7 +180,7 @@ async def test_a_reader_stays_through_rollovers_until_its_follower_is_replaced(t
         assert found_in(await ask(nodes, FAR, 0, epoch=0, rack_id="c"))[0] == (0, b"first")
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_follower_reads_a_segment_that_it_lacks_from_a_holder(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path, 4, racks="abcb", fsync="never", repair_delay_ms=10 * PATIENCE_MS) as nodes:
         await nodes.create(LEADER, NEAR, FAR, retention_ms="-1")

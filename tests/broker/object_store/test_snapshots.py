@@ -97,7 +97,7 @@ async def test_a_compacted_partition_that_is_not_stored_keeps_its_last_chain_and
         assert [each.value for each in await read_compacted(wire, "c")] == [b"first"]
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_deleted_user_is_in_no_newest_snapshot_for_long(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "EARLY_MS", 50)
     async with old_node(tmp_path, remote_snapshot_interval_ms=10**6) as old, Admin(old.bootstrap_servers) as admin:

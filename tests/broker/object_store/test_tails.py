@@ -267,7 +267,7 @@ def flip_bit(log):
     ids=["damaged", "missing", "short", "no topics folder"],
 )
 @pytest.mark.parametrize("is_clean", [False, True], ids=["killed", "stopped"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_the_only_replica_of_an_open_segment_is_repaired_from_its_tails(tmp_path, bucket, harm, is_clean):
     async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
         await store(old, b"a" * 2000)
@@ -321,7 +321,7 @@ async def seal_in_outage(monkeypatch, bucket, nodes):
     await roll(nodes, "t", 1)
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_lost_sealed_log_is_salvaged_from_its_tails_and_uploaded(tmp_path, bucket, monkeypatch):
     async with tailing(tmp_path, bucket, transaction_state_log_num_partitions=1) as old:
         await seal_in_outage(monkeypatch, bucket, [old])

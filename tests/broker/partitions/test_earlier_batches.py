@@ -20,6 +20,8 @@ from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import append_queue
 from walrusmq.segments.log.open_log import OpenLog
 
+pytestmark = pytest.mark.medium
+
 RETRY = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 

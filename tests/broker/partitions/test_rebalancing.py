@@ -86,7 +86,7 @@ async def test_idle_partitions_spread_over_nodes_that_join_and_nothing_moves_aft
             assert (led(one), moved(one, two)) == ([4, 2], 2)
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_groups_move_to_a_node_that_joins_and_keep_their_offsets(tmp_path: Path) -> None:
     given = {**QUICK, "offsets_topic_num_partitions": 4}
     groups = {partition_for(f"group {number}", 4): f"group {number}" for number in range(8)}
@@ -181,7 +181,7 @@ async def test_a_node_that_has_refused_gets_its_partitions_later(
             await until(lambda: led(one) == [3, 3])
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_retries_while_a_leader_is_away_are_not_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -224,7 +224,7 @@ async def test_compacted_partitions_are_evened_out_after_the_controller_is_remov
         await until(lambda: led(two) == [1, 1])
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_leaders_that_a_share_group_keeps_are_reported_and_move_when_it_has_left(tmp_path: Path) -> None:
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "jobs", 8)

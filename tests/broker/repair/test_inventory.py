@@ -28,6 +28,8 @@ from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.protocol.records.batch import Record, encode_batch
 
+pytestmark = pytest.mark.medium
+
 
 def batch_at(offset):
     return encode_batch([Record(offset, 1000, None, b"stale")], base_offset=offset)

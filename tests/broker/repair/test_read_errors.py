@@ -24,6 +24,8 @@ from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 from walrusmq.segments.log.recovery import LogRecovery
 
+pytestmark = pytest.mark.medium
+
 VALUE = b"x" * 100_000
 
 

@@ -32,6 +32,8 @@ from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.sealed import compacted_files
 
+pytestmark = pytest.mark.medium
+
 SCRUBBING = {**SETTINGS, "scrub_bytes_per_second": 1 << 35}
 
 
@@ -326,7 +328,6 @@ async def test_a_group_loads_although_its_coordinators_replica_is_damaged(tmp_pa
             assert await committed(wire, "g") == (8, "")
 
 
-@pytest.mark.slow
 async def test_a_missing_last_replica_may_come_back_until_its_node_leaves(tmp_path, caplog):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one, two, _ = nodes

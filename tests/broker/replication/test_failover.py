@@ -101,7 +101,7 @@ async def test_a_leader_without_a_lease_tells_no_offsets_and_coordinates_no_grou
 
 
 @pytest.mark.parametrize("ending", ["stop", "kill", "power"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_two_nodes_continue_after_all_three_have_ended(tmp_path: Path, ending: str) -> None:
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
@@ -278,7 +278,7 @@ async def seal_without_the_longest_replica(nodes: Nodes, kept: int) -> bytes:
 
 
 @pytest.mark.parametrize("kept", [0, 1], ids=["an empty seal", "a short seal"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_longer_replica_is_set_aside_if_no_witness_confirmed_the_seal(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, kept: int
 ) -> None:
@@ -291,7 +291,7 @@ async def test_a_longer_replica_is_set_aside_if_no_witness_confirmed_the_seal(
 
 
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["an empty seal", "a deleted segment"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_longer_replica_waits_for_room_to_be_set_aside_unless_its_segment_is_deleted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, is_deleted: bool
 ) -> None:

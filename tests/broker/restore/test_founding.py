@@ -37,6 +37,8 @@ from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.client import Acl, Admin, Consumer
 from walrusmq.runtime.disk.files import OsFiles
 
+pytestmark = pytest.mark.medium
+
 
 async def refusal(folder, **given):
     with pytest.raises(DataFolderError) as raised:

@@ -41,6 +41,8 @@ from walrusmq.protocol.messages.create_topics import (
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.segments.rollover_reason import RolloverReason
 
+pytestmark = pytest.mark.medium
+
 OK = ErrorCode.NONE
 Nodes = Sequence[Node]
 ALL = (0, 1, 2)

@@ -17,7 +17,7 @@ from walrusmq.testing.state.records import span_of
 
 
 @pytest.mark.parametrize("new", ["", "de"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_only_records_are_counted_and_readers_end(tmp_path, capsys, new):
     async def said(*words):
         capsys.readouterr()

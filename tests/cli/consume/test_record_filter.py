@@ -28,7 +28,7 @@ def run(walrus, capsys):
     ("schema", "keys", "forms"),
     [(KEY, [{"id": 1}, {"id": 2}], ['{"id": 1}', '{"id":1}']), ({"type": "string"}, ["7", "8"], ['"7"', "7"])],
 )
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_key_with_a_schema_matches_as_it_is_decoded(run, walrus, schema, keys, forms):
     serializer = SchemaSerializer(walrus.schema_registry_url, schema)
     with Producer(walrus.bootstrap_servers, key_serializer=serializer) as producer:

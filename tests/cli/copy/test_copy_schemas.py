@@ -13,6 +13,8 @@ from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.registry.registry import SchemaRegistry, quoted
 from walrusmq.testing import Broker
 
+pytestmark = pytest.mark.medium
+
 EVERYTHING = "/schemas?deleted=true&subjectPrefix=:*:"
 
 
@@ -80,7 +82,6 @@ def register_odd_schemas(broker):
     ask(broker, "PUT", "/config", {"compatibility": "FULL"})
 
 
-@pytest.mark.slow
 def test_a_registry_arrives_with_its_ids_and_a_second_run_brings_what_is_new(source, target, copy):
     register_odd_schemas(source)
     source.send("a", "x")

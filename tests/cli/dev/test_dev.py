@@ -100,7 +100,7 @@ def test_a_single_node_accepts_topics_with_the_copies_of_production(tmp_path: Pa
         assert produce(node["listen"], "orders", [Sample(None, b"42", ())]) == [0]
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_starting_a_running_cluster_again_is_an_error(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1"):
         command = [*DEV, "--data-dir", str(tmp_path / "cluster")]

@@ -119,7 +119,7 @@ async def test_other_errors_are_raised_and_the_next_call_tries_again(broker, cod
 
 
 @pytest.mark.parametrize("fault", ["no leader", "refuses"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_partition_that_cannot_be_read_is_reported_and_holds_up_no_other(broker, fault, caplog, monkeypatch):
     monkeypatch.setattr(outages, "SILENCE_S", 0.1)
     monkeypatch.setattr(reader, "SILENCE_S", 0.1)

@@ -204,7 +204,7 @@ async def test_wrong_use_is_refused(bootstrap: str, topic: str) -> None:
     assert await read_values(bootstrap, topic, 2) == [b"inside", b"inside"]
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_an_abort_takes_the_consumer_back_to_its_last_commit(bootstrap: str, topic: str, protocol: str) -> None:
     await fill(bootstrap, topic, 3)
     where = TopicPartition(topic, 0)
@@ -345,7 +345,7 @@ async def test_an_abort_returns_the_records_before_a_seek_and_not_the_skipped_on
 
 
 @pytest.mark.parametrize("way", ["transaction", "process"])
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_seek_past_an_unreadable_record_skips_no_record_that_was_taken_back(
     bootstrap: str, topic: str, way: str
 ) -> None:
@@ -378,7 +378,7 @@ async def test_a_listeners_commit_covers_no_record_of_a_coming_transaction(boots
         assert len([each async for each in consumer.read(until="end")]) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_cancellations_at_any_moment_lose_and_repeat_nothing(
     bootstrap: str, topic: str, protocol: str, chance: random.Random
 ) -> None:

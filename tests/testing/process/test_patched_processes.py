@@ -22,6 +22,8 @@ from walrusmq.testing import Broker, Cluster
 from walrusmq.testing.nodes import broker_thread
 from walrusmq.testing.nodes.local_broker import LocalBroker
 
+pytestmark = pytest.mark.medium
+
 PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
 CLOCKS = {
     "freezegun, past": partial(freeze_time, PAST),

@@ -362,6 +362,7 @@ async def test_a_consumer_that_has_caught_up_gets_the_answer_of_a_fresh_read(
 
 @pytest.mark.parametrize("change", ["log start", "denial", "deletion", "deposed", "records", "beyond the end"])
 @pytest.mark.parametrize("has_session", [False, True])
+@pytest.mark.medium
 async def test_a_consumer_at_the_end_learns_of_each_change(
     tmp_path: Path, change: str, has_session: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

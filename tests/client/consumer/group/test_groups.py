@@ -50,7 +50,7 @@ async def test_members_come_and_go_and_each_record_is_handled(bootstrap: str, to
         assert sum((await admin.group_offsets(topic)).values()) in range(600, 607)
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 async def test_a_record_is_redelivered_if_its_handler_raises(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
 
