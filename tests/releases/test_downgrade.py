@@ -1,4 +1,4 @@
-"""A cluster that is held at the last release's feature level can return to that release."""
+"""A cluster that is at a release's feature level can return to that release."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
+NEWEST_LEVEL = 10
+"""A release with this level needs no setting for a rollback."""
 KEYS = 40
 """Enough small segments for compaction to merge, if the feature level allowed that."""
 WITH_TIME_TO_STOP = f"""
@@ -32,7 +34,8 @@ raise SystemExit(main())
 @pytest.mark.parametrize(
     ("release", "held_level"),
     [
-        ("f0ada5cd", 9),
+        ("a74af07f", NEWEST_LEVEL),
+        pytest.param("f0ada5cd", 9, marks=pytest.mark.soak),
         pytest.param("72840071", 8, marks=pytest.mark.soak),
         pytest.param("f47df959", 7, marks=pytest.mark.soak),
         pytest.param("ddd61ee9", 6, marks=pytest.mark.soak),
@@ -48,7 +51,6 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
     old = [str(install(release, tmp_path, "store")), "-c", WITH_TIME_TO_STOP]
     (tmp_path / "store").mkdir()
     given = {
-        "feature.level.max": held_level,
         "offsets.topic.num.partitions": 3,
         "transaction.state.log.num.partitions": 1,
         "log.cleaner.backoff.ms": 200,
@@ -57,6 +59,9 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         "remote.storage.url": (tmp_path / "store").as_uri(),
         "remote.snapshot.interval.ms": 2_000,
     }
+    if held_level < NEWEST_LEVEL:
+        given["feature.level.max"] = held_level
+
     numbers, table = count(), {}
     with cluster(tmp_path, 3, old, given) as nodes, Admin(nodes.bootstrap) as admin:
 
@@ -99,6 +104,9 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
             traffic.goes_on()
         assert read_the_table() == table
         assert level() == held_level
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
+        if held_level == NEWEST_LEVEL:
+            return
 
         for node in nodes.nodes.values():
             assert node.stop() == 0, node.log_text()

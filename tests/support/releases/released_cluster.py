@@ -40,6 +40,9 @@ RECORDS = 5
 TABLE = "table"
 """Only the recordings of 0.6.0 and later have this topic."""
 TABLE_KEYS = 40
+SMALL = "small-batches"
+"""Only the recordings of 0.10.0 and later have this topic. Its logs have running checksums."""
+SMALL_BATCHES = 250
 PATIENCE_S = 60
 COMMITS_FOR_A_SNAPSHOT = 280
 """With `LONG_GROUP`, this many commits exceed the 64 kB after which a coordinator writes a snapshot."""
@@ -57,6 +60,7 @@ def fill(servers: str) -> list[object]:
             for number in range(RECORDS):
                 producer.send(topic, f"{topic} {number}")
         _merge_a_table(admin, producer)
+        _send_small_batches(admin, producer)
         _answer_some_jobs(servers)
         clients = _make_payments(servers)
         for number in range(COMMITS_FOR_A_SNAPSHOT):
@@ -82,6 +86,12 @@ def _merge_a_table(admin: Admin, producer: Producer) -> None:
         assert time.monotonic() < deadline, "the table's segments should be merged"
         time.sleep(0.1)
     producer.send(TABLE, "uploaded as a tail", key="last")
+
+
+def _send_small_batches(admin: Admin, producer: Producer) -> None:
+    admin.create_topic(SMALL, configs={"walrus.segment.entries": "200", "remote.storage.enable": "false"})
+    for number in range(SMALL_BATCHES):
+        producer.send(SMALL, str(number))
 
 
 def _answer_some_jobs(servers: str) -> None:
@@ -158,6 +168,8 @@ def served(servers: str, registry_url: str | None) -> dict[str, Any]:
             with Consumer(servers, TABLE, **LOGIN) as consumer:
                 records = list(consumer.read(until="end"))
             found["table"] = {record.key.decode(): [record.offset, record.value.decode()] for record in records}
+        if SMALL in admin.list_topics():
+            found[SMALL] = records_of(servers, SMALL)
     if registry_url is not None:
         for path in ("schemas?deleted=true", "subjects/json/versions", "config/order", "mode/money"):
             found[f"registry {path}"] = ask_registry(registry_url, "GET", path)
