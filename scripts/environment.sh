@@ -46,6 +46,7 @@ create_environment() {
 # install [EXTRA PINS]   Installs the clone, unless its path, pyproject.toml and the file PINS are unchanged since the last installation.
 install() {
   stamp=$venv/installed${1:+-$1}
+  plain=$(echo "$root" && cat "$root/pyproject.toml")
   wanted=$(echo "$root" && cat "$root/pyproject.toml" ${2:+"$root/$2"})
   if [ -x "$venv/bin/python" ] && [ -x "$venv/bin/walrusmq" ] && [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then
     return
@@ -59,4 +60,6 @@ install() {
     "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --editable ".${1:+[$1]}"
   ) </dev/null >&2 || fail "The installation failed. pip's message above says why."
   printf '%s\n' "$wanted" >"$stamp"
+  # An installation with an extra includes the plain one.
+  printf '%s\n' "$plain" >"$venv/installed"
 }

@@ -138,6 +138,20 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
         assert pip_and_pytest() == [".[test]", short]
 
 
+def test_the_first_run_after_the_tests_installs_nothing(source: Path, tmp_path: Path) -> None:
+    clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
+    (clone / ".venv").mkdir()
+    programs = Path(path_with(f'echo "$*" >> {tmp_path}/calls', clone / ".venv" / "bin"))
+    for name in ("python", "walrusmq"):
+        (programs / name).symlink_to("python3")
+
+    run(clone / "run-tests", cwd=tmp_path)
+    (tmp_path / "calls").unlink()
+    run(clone / "run", "--version", cwd=tmp_path)
+
+    assert (tmp_path / "calls").read_text() == "--version\n"
+
+
 @pytest.mark.parametrize("script", ["run", "run-tests"])
 def test_the_scripts_say_when_python_is_too_old(source: Path, tmp_path: Path, script: str) -> None:
     path = path_with(TOO_OLD, tmp_path / "programs")
