@@ -34,6 +34,20 @@ def test_layout_and_escapes_do_not_count(text, value, is_found):
     assert Search(text, "value").may_be_in(value) or not is_found
 
 
+@pytest.mark.parametrize("levels", [1, 2, 3])
+@pytest.mark.parametrize("seed", range(3))
+def test_text_is_found_in_json_that_is_nested_in_strings(seed, levels):
+    chance = Random(seed)
+    for _ in range(40):
+        value = text = "".join(chance.choices([*WORDS, "東京", "\t"], k=chance.randint(1, 4)))
+        for _ in range(levels):
+            value = json.dumps({"p": value}, ensure_ascii=chance.random() < 0.8)
+            value = value.replace("/", chance.choice(["/", "\\/"]))
+
+        assert Search(text).matches(Record("t", 0, 0, 0, None, value.encode())), (text, value)
+        assert Search(text).may_be_in(value.encode())
+
+
 def some_text(chance):
     return "".join(chance.choices(WORDS, k=chance.randint(1, 2)))
 

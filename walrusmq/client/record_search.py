@@ -21,9 +21,13 @@ from walrusmq.protocol.records.varints import read_varint
 PLACES = ("all", "key", "value", "headers")
 PIECE_BYTES = 64 << 10
 """Larger data is searched in pieces, since one call holds the GIL."""
-MAX_COMPARISONS = 1 << 19
+MAX_COMPARISONS = 1 << 18
 """At worst, each character of the text is compared at each byte. So a long text gets smaller pieces."""
-CHARACTER_BYTES = 18
+MAX_NESTING = 3
+"""JSON in a string is escaped once more, which doubles its backslashes. This many levels of escapes are understood."""
+MAX_NESTED_BACKSLASHES = 32
+"""A text's own backslashes are looked for in nested JSON only while they make no more than this. Each costs time."""
+CHARACTER_BYTES = 3 * (2**MAX_NESTING + len("u0000"))
 """The longest spelling of a character: its upper case may be three letters, which JSON escapes."""
 OVERLAP_BYTES = 4 << 10
 """The room for white space in a match that spans two pieces."""
@@ -41,7 +45,9 @@ _PUNCTUATION = frozenset("{}[],:")
 _LIKE_JSON = re.compile(r'"\s*[:,}\]]|[{\[,:]["\s]|\s[}\]]|^\s+"|^\s+\S+,\Z', re.ASCII)
 _JSON_TERM = re.compile(r"[{}\[\],:]|[^{}\[\],: \t\r\n]+")
 _INNER_SPACE = re.compile(r"(?<=[^ \t\r\n])[ \t\r\n]+(?=[^ \t\r\n])")
-_SPACE = rb"(?:[ \t\r\n]++|\\[trn]){%d,16}+"
+_BACKSLASHES = rb"\\\\{0,%d}+" % (2**MAX_NESTING - 2)
+"""How an escape begins, at any level. The first stands alone, since ``re`` skips quickly to a known first byte."""
+_SPACE = rb"(?:[ \t\r\n]++|" + _BACKSLASHES + rb"[trn]){%d,16}+"
 """Without a limit, a search for "n x" would take quadratic time in a row of escaped line breaks."""
 _NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]+")
 _CASELESS = re.compile(rb"[0-9_.-]{3,}")
@@ -122,9 +128,11 @@ class _Phrase:
         self._folded = text.casefold() if folds else None
         self._words = sorted({word.encode().lower() for word in _NEVER_ESCAPED.findall(text)}, key=len, reverse=True)
 
-        # A choice at each backslash would take exponential time, so either all are escaped, or none.
-        doubled = [term.replace("\\", "\\\\") for term in terms]
-        self._pattern = re.compile(b"|".join({_pattern_of(terms), _pattern_of(doubled)}))
+        # A choice at each backslash would take exponential time, so all are escaped equally often.
+        widths = (2**level for level in range(MAX_NESTING + 1))
+        affordable = (width for width in widths if width <= 2 or width * text.count("\\") <= MAX_NESTED_BACKSLASHES)
+        levels = {tuple(term.replace("\\", "\\" * width) for term in terms) for width in affordable}
+        self._pattern = re.compile(b"|".join(map(_pattern_of, levels)))
 
         self._overlap_bytes = CHARACTER_BYTES * len(text) + (OVERLAP_BYTES if len(terms) > 1 else 0)
         self._piece_bytes = max(OVERLAP_BYTES, min(PIECE_BYTES, MAX_COMPARISONS // (len(text) + 1)))
@@ -169,7 +177,8 @@ def _spellings(character: str) -> bytes:
     if character == "/":
         forms.add("\\/")
 
-    return b"(?:%s)" % b"|".join({re.escape(_encode(form).lower()) for form in forms})
+    patterns = {re.escape(_encode(form).lower()).replace(rb"\\", _BACKSLASHES) for form in forms}
+    return b"(?:%s)" % b"|".join(patterns)
 
 
 def _encode(text: str) -> bytes:
