@@ -84,6 +84,27 @@ def test_a_time_window_includes_latecomers_and_says_where_it_gave_up(run, walrus
     assert "out of order in t-0" in said.err
 
 
+def test_a_time_window_says_where_it_gave_up_though_it_saw_no_latecomer(run, walrus, monkeypatch):
+    with Producer(walrus.bootstrap_servers) as producer:
+        for second in (2, 9, 9, 9, 9, 9, 3):
+            producer.send("t", str(second), timestamp_ms=(1_700_000_000 + second) * 1000)
+
+    monkeypatch.setattr("walrusmq.cli.consume.time_window.LOOK_AHEAD_OFFSETS", 3)
+    monkeypatch.setattr("walrusmq.client.consumer.positions.MAX_RUN", 1)
+    said = run("consume", "t", "--since", "1700000002", "--until", "1700000005")
+
+    assert said.out == "2\n"
+    assert "Reading t-0 stopped after" in said.err
+
+
+def test_a_key_in_json_that_matches_nothing_gets_advice_on_its_spaces(run, walrus):
+    walrus.send("t", "a", key='{"id":1001}')
+
+    assert "Spaces count" in run("consume", "t", "--key", '{"id": 1001}').err
+    assert run("consume", "t", "--key", '{"id":1001}') == run("consume", "t", "--find", '{"id": 1001}') == ("a\n", "")
+    assert run("consume", "t", "--key", "1001") == ("", "")
+
+
 def test_latecomers_that_a_search_rules_out_still_extend_the_window(run, walrus, monkeypatch):
     with Producer(walrus.bootstrap_servers) as producer:
         for second, key in ((0, "first"), (9, "new"), (1, "other"), (9, "new"), (9, "new"), (2, "wanted")):

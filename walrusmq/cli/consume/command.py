@@ -335,6 +335,19 @@ def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
         example = visible(wanted.binary_key[:MAX_EXAMPLE_BYTES])
         advice = "Give such a key in that form, or add --schema-registry if it has a schema"
         tell(f"No key matches. Some aren't text, such as {example}. {advice}.", err=True)
+    elif not wanted.matched and wanted.is_key_json:
+        tell("No record matches. Spaces count in a key without a schema: --find ignores them.", err=True)
+
+
+def _explain_stops(window: TimeWindow) -> None:
+    """Say where --until has left records unread, which could be within the time."""
+    stop = f"stopped after {LOOK_AHEAD_OFFSETS:,} newer records in a row"
+    if window.doubtful:
+        disorder = f"Timestamps are out of order in {listed(window.doubtful)}"
+        tell(f"{disorder}. Reading {stop}: a later --until reads on.", err=True)
+
+    if others := set(window.unfinished) - set(window.doubtful):
+        tell(f"Reading {listed(others)} {stop}. If older ones may follow, a later --until reads on.", err=True)
 
 
 class Partitions:
@@ -594,9 +607,8 @@ class ConsumeRun:
                 if left <= 0:
                     return
 
-        if self._window is not None and (names := listed(self._window.doubtful)):
-            stop = f"Reading stopped after {LOOK_AHEAD_OFFSETS:,} newer records in a row"
-            tell(f"Timestamps are out of order in {names}. {stop}: a later --until reads on.", err=True)
+        if self._window is not None:
+            _explain_stops(self._window)
 
     def _follow_latecomers(self, where: TopicPartition, records: list[Record]) -> None:
         if self._window is not None:

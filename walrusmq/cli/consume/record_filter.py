@@ -52,6 +52,11 @@ class RecordFilter:
         with contextlib.suppress(ValueError, RecursionError):  # most keys aren't JSON
             self._values.append(json.loads(key or ""))
 
+    @property
+    def is_key_json(self) -> bool:
+        """Whether the key is a JSON object or array, which may be stored with other spaces."""
+        return isinstance(self._values[-1], dict | list)
+
     def may_be_in(self, body: bytes) -> bool:
         """Whether a record of an unpacked batch may match."""
         for name, content in self._headers:

@@ -55,6 +55,11 @@ class TimeWindow:
         return record.offset < self._first_too_new[TopicPartition(record.topic, record.partition)]
 
     @property
+    def unfinished(self) -> list[TopicPartition]:
+        """The partitions that weren't read to their end."""
+        return sorted(where for where, stop in self.stops.items() if stop < self._ends[where])
+
+    @property
     def doubtful(self) -> list[TopicPartition]:
         """The partitions that had latecomers, and weren't read to their end."""
-        return sorted(where for where in self._disordered if self.stops[where] < self._ends[where])
+        return [where for where in self.unfinished if where in self._disordered]
