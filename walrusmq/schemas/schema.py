@@ -59,6 +59,8 @@ class FieldForm(NamedTuple):
     """Those of an enum."""
     units_per_second: int = 0
     """For a timestamp that may be given as a number."""
+    text_kinds: FieldKind = FieldKind(0)
+    """What the text should spell, if the schema names that without enforcing it, as JSON Schema's ``format`` does."""
 
 
 class Schema(ABC):

@@ -77,7 +77,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
     "records",
     type=ExpandedFile("rb"),
     metavar="FILE",
-    help="Send the records in this file. May be gzip.",
+    help="Many records: send each line, row or JSON value of this file. May be gzip.",
 )
 @click.option(
     "--format",
@@ -88,9 +88,14 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
 @click.option("--key-field", "--key-column", metavar="NAME", help="The JSON field or CSV column with the key.")
 @click.option("--encoding", callback=_encoding, metavar="NAME", help="The input's encoding, such as cp1252.")
 @csv_options
-@click.option("--file", type=ExpandedFile("rb"), help="Send this file as one record.")
+@click.option("--file", type=ExpandedFile("rb"), help="One record: send this whole file as its value.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
-@click.option("--json", "as_json", is_flag=True, help="Read a dump of a topic, unless --format is given. Print JSON.")
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="The input is a dump of a topic, unless --format is given. For other JSON, use --format json. Prints JSON.",
+)
 @click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
 @click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
 @click.option(

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 
 from walrusmq.cli.produce.csv_layout import NO_VALUES
+from walrusmq.cli.produce.csv_options import FINE_MARKS
 from walrusmq.schemas.json_text import read_exactly, shown
 from walrusmq.schemas.schema import FieldForm, FieldKind
 
@@ -30,7 +31,10 @@ YEARS = range(1800, 2200)
 FIRST_SPREADSHEET_DAY = 25_569
 #: From 1973 to 2286. A timestamp outside of these seconds probably has another unit than its field.
 USUAL_SECONDS = range(10**8, 10**10)
+#: The dates that Python, spreadsheets and databases give to a time of day.
+NO_DATES = frozenset(("1899-12-30", "1899-12-31", "1900-01-01", "1904-01-01", "1970-01-01"))
 
+_PLAIN_MARKS = str.maketrans(FINE_MARKS)
 _TEXT = FieldForm(FieldKind.TEXT, is_nullable=False)
 _NUMBER = re.compile(r"[-+]?(?:[0-9]{1,1000}+\.?[0-9]{0,1000}+|\.[0-9]{1,1000}+)(?:[eE][-+]?[0-9]{1,3})?")
 _WHOLE = re.compile(r"(-?[0-9]{1,20})(?:\.0)?")
@@ -42,7 +46,10 @@ _ROUNDED = re.compile(
 )
 _GROUPED = re.compile(r"[-+]?[1-9][0-9]{0,2}([,.' ])[0-9]{3}(?:\1[0-9]{3}){0,30}(?:(?!\1)[.,][0-9]{1,100})?")
 _DIGITS = re.compile(r"[0-9]+")
-_NUMERIC_PARTS = re.compile(r"(?:%[YymdjHIMSf]|[0-9])+")
+_OFFSET = re.compile(r"Z|[-+][0-9]{2}:?[0-9]{2}(?::?[0-9]{2})?")
+_NUMERIC_PARTS = re.compile(r"%z|(?:%[YymdjHIMSfGVUWuw]|[0-9])+")
+_WITH_YEAR = re.compile("%[YyGcxs]")
+_SAYS_UTC = re.compile(r"(?:[0-9] ?Z|UTC|GMT)(?![-+A-Za-z])")
 _BASIC_DATE = re.compile(r"[12][0-9]{3}(?:0[1-9]|1[0-2])[0-3][0-9](?:[0-9]{4}|[0-9]{6})?")
 _YEAR_FIRST = re.compile(r"\A([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})(?=\Z|[ T])")
 _ISO_START = re.compile(r"[0-9]{4}-?[0-9W]{2,3}-?[0-9]{1,2}(?:\Z|[ T])")
@@ -65,7 +72,7 @@ class CellReader:
         thousands: str | None = None,
         clock_change: str | None = None,
     ) -> None:
-        self._forms = forms
+        self._forms = {name: _with_dates(form, date_formats, zone) for name, form in forms.items()}
         self._decimal = decimal
         self._date_formats = date_formats
         self._zone = zone
@@ -76,6 +83,8 @@ class CellReader:
         self._has_used_zone = False
         self._rounded = ""
         """A cell that was let through only because a decimal comma was named."""
+        self._dated_time = ""
+        """A cell whose date is dropped, since its field takes a time of day."""
 
     def closing_notes(self) -> Iterator[str]:
         """What the user should know after the last row."""
@@ -86,6 +95,8 @@ class CellReader:
             yield "--time-zone had no effect: it is for cells without a zone, in a field that needs one."
         if self._rounded:
             yield f"Whole numbers such as {self._rounded} look rounded by a spreadsheet, and are sent as they are."
+        if self._dated_time:
+            yield f"Cells such as {shown(self._dated_time)} lose their date, since their field takes a time of day."
 
     def read(self, row: Mapping[str, str]) -> dict[str, object]:
         """Raises ValueError, which names the column."""
@@ -116,7 +127,8 @@ class CellReader:
                 raise ValueError(f"could be null or {symbol}: leave the cell empty, or write {symbol}")
             return None
 
-        if kinds & NUMBERS and (number := self._number(text, kinds)) is not None:
+        plain = text if text.isascii() else text.translate(_PLAIN_MARKS)
+        if kinds & NUMBERS and (number := self._number(plain, kinds)) is not None:
             return number
         if FieldKind.BOOLEAN in kinds and word in BOOLEANS:
             return BOOLEANS[word]
@@ -127,7 +139,7 @@ class CellReader:
             raise ValueError("is a missing value, but the field can't be null")
         if kinds & MOMENTS:
             return self._moment(text, form)
-        raise ValueError(f"isn't a number{self._advise(text)}" if kinds & NUMBERS else "is neither true nor false")
+        raise ValueError(f"isn't a number{self._advise(plain)}" if kinds & NUMBERS else "is neither true nor false")
 
     def _advise(self, text: str) -> str:
         """Each option that reads a number, with what it would make of it."""
@@ -193,12 +205,14 @@ class CellReader:
         if FieldKind.DATE in form.kinds and moment.time() == time():
             return moment.date().isoformat()
         if FieldKind.TIMESTAMP in form.kinds:  # the text may have nanoseconds, which a datetime lacks
-            return text if is_iso and _RFC_3339.fullmatch(text) else self._with_zone(moment).isoformat()
+            return text if is_iso and _RFC_3339.fullmatch(text) else self._with_zone(moment, text).isoformat()
         if FieldKind.LOCAL_TIMESTAMP in form.kinds:
             return moment.isoformat()
         if FieldKind.TIME in form.kinds:
             if is_iso and moment.utcoffset():
                 raise ValueError("has a time zone or a second time: to drop a zone, add a --date-format with %z")
+            if moment.date().isoformat() not in NO_DATES:
+                self._dated_time = text
             return moment.time().isoformat()
         raise ValueError("has a time of day, but the field takes only a date")
 
@@ -221,9 +235,13 @@ class CellReader:
 
         if len(patterns) > 1:
             raise ValueError(f"fits both {shown(patterns[0])} and {shown(patterns[1])}: give only one as --date-format")
+
+        needs_year = FieldKind.TIME not in form.kinds
+        if needs_year and patterns and patterns[0] not in (RAW, EXCEL) and not _WITH_YEAR.search(patterns[0]):
+            raise ValueError(f"has no year by {shown(patterns[0])}, but its field needs one: add it to the cells")
         return next((moment for moment, pattern in fitting.items() if pattern in patterns), None)
 
-    def _with_zone(self, moment: datetime) -> datetime:
+    def _with_zone(self, moment: datetime, text: str) -> datetime:
         if moment.tzinfo is not None:
             return moment
         if self._zone is None:
@@ -232,12 +250,20 @@ class CellReader:
         self._has_used_zone = True
         before = moment.replace(tzinfo=self._zone)
         after = before.replace(fold=1)
+        if before.utcoffset() and _SAYS_UTC.search(text):  # a pattern may have the zone as plain text
+            raise ValueError("is in UTC, unlike --time-zone: use --time-zone UTC, or %z for a Z in --date-format")
         if self._clock_change is None and before.utcoffset() != after.utcoffset():
             raise ValueError(
                 f"is skipped or repeated when the clocks change: add --clock-change before for {before:%z}, or "
                 f"--clock-change after for {after:%z}. If the table has both, write their offsets into those cells"
             )
         return after if self._clock_change == "after" else before
+
+
+def _with_dates(form: FieldForm, date_formats: Sequence[str], zone: tzinfo | None) -> FieldForm:
+    """A schema that takes any text for a date gets the cell as it is, unless an option says how to read it."""
+    is_meant = date_formats or (zone is not None and FieldKind.TIMESTAMP in form.text_kinds)
+    return form._replace(kinds=form.text_kinds) if form.text_kinds and is_meant else form
 
 
 def _in_format(text: str, pattern: str) -> datetime:
@@ -252,19 +278,27 @@ def _in_format(text: str, pattern: str) -> datetime:
 
 def _with_leading_zeros(text: str, pattern: str) -> str:
     """Spreadsheets drop them from a number such as 0130, and strptime would then cut ``%H%M`` after 13."""
-    runs = iter(_NUMERIC_PARTS.findall(pattern))
+    pieces = []
+    at = 0
+    for run in _NUMERIC_PARTS.findall(pattern):
+        found = (_OFFSET if run == "%z" else _DIGITS).search(text, at)
+        if found is None:
+            break
 
-    def pad(digits: re.Match[str]) -> str:
-        run = next(runs, "")
-        if run.count("%") < 2 or "%f" in run:
-            return digits[0]
+        pieces += [text[at : found.start()], _padded(found[0], run)]
+        at = found.end()
 
-        padded = digits[0].zfill(len(EXCEL_EPOCH.strftime(run)))
-        if run.startswith("%Y") and padded != digits[0]:
-            raise ValueError("a year has no leading zero, so another digit is missing")
-        return padded
+    return "".join(pieces) + text[at:]
 
-    return _DIGITS.sub(pad, text)
+
+def _padded(digits: str, run: str) -> str:
+    if run.count("%") < 2 or "%f" in run:
+        return digits
+
+    padded = digits.zfill(len(EXCEL_EPOCH.strftime(run)))
+    if run.startswith("%Y") and padded != digits:
+        raise ValueError("a year has no leading zero, so another digit is missing")
+    return padded
 
 
 def _refuse_missing_digits(text: str, patterns: Sequence[str]) -> None:

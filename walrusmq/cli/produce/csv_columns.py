@@ -24,6 +24,8 @@ class NewNames(NamedTuple):
 
     in_order: tuple[str, ...] = ()
     renamed: tuple[tuple[str, str], ...] = ()
+    skipped: tuple[str, ...] = ()
+    """The columns to leave out, by their new names."""
 
 
 class Columns:
@@ -35,8 +37,10 @@ class Columns:
             given = counted(len(new_names.in_order), "name")
             raise UnreadableText(f"--columns has {given}, but the table has {counted(len(header), 'column')}")
 
+        old_names = header
         header = list(new_names.in_order) or header
         self._renamed = dict(new_names.renamed)
+        self._skipped = new_names.skipped
         self._note = note
         self._width = len(header)
         self._names: list[str] = []
@@ -46,7 +50,20 @@ class Columns:
         for name in header:
             self._add(name)
 
+        unrenamed = self._names
         self._rename()
+        for names in (old_names, unrenamed, self._names):
+            self._check_skipped(names)
+
+    def _check_skipped(self, names: list[str]) -> None:
+        """Refuse a name that just misses its column, which would then be sent. ``names`` may be old ones."""
+        for skipped in self._skipped:
+            if skipped in self._names:
+                continue
+
+            for name, final in zip(names, self._names, strict=True):
+                if name and name.casefold() == skipped.strip().casefold() and final not in self._skipped:
+                    raise UnreadableText(f"there is no column {shown(skipped)} to skip: use --skip-column {final!r}")
 
     def _rename(self) -> None:
         for old in self._renamed:
@@ -65,8 +82,11 @@ class Columns:
         while width > self._width and not cells[width - 1].strip():
             width -= 1
 
-        while len(self._names) < width:
-            self._add("")
+        if len(self._names) < width:
+            while len(self._names) < width:
+                self._add("")
+            self._check_skipped(self._names)
+
         return dict(zip(self._names, cells[:width], strict=False))
 
     def _add(self, given: str) -> None:
@@ -107,8 +127,8 @@ def advise_on_names(columns: Collection[str], fields: Collection[str]) -> str:
     if not unknown or not unfilled:
         return ""
 
-    by_letters = {_letters_of(name): name for name in unfilled}
-    pairs = [f"{name}={by_letters[_letters_of(name)]}" for name in unknown if _letters_of(name) in by_letters]
+    by_letters = {letters_of(name): name for name in unfilled}
+    pairs = [f"{name}={by_letters[letters_of(name)]}" for name in unknown if letters_of(name) in by_letters]
     if pairs and len(by_letters) == len(unfilled):
         options = " ".join(f"--rename-column {shlex.quote(pair)}" for pair in pairs[:MAX_NOTES])
         return f"To give columns their fields, add {options}"
@@ -116,7 +136,8 @@ def advise_on_names(columns: Collection[str], fields: Collection[str]) -> str:
     return f"No column fills {_listed(unfilled)}: name all in their order with --columns, or one with --rename-column"
 
 
-def _letters_of(name: str) -> str:
+def letters_of(name: str) -> str:
+    """What ``Unit Price`` and ``unit_price`` have in common."""
     return "".join(filter(str.isalnum, name.casefold()))
 
 

@@ -86,6 +86,15 @@ class Sample:
     def _rows_below(self, line: int) -> list[list[str]]:
         return [cells for at, cells in self._texts.items() if at > line]
 
+    def count_rows(self) -> int:
+        """How many rows have text."""
+        return len(self._rows)
+
+    def find_full_row(self, width: int) -> int | None:
+        """The first row of this width that has text in more than one cell. A padded title has only one."""
+        fitting = (at for at, cells in self._texts.items() if len(cells) == width)
+        return next((at for at in fitting if sum(map(bool, self._texts[at])) > 1), None)
+
     def count_used_columns(self, line: int) -> int:
         """The number of the last column that has text below this line."""
         return max((at for cells in self._rows_below(line) for at, cell in enumerate(cells, 1) if cell), default=0)

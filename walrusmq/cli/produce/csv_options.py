@@ -14,6 +14,15 @@ from walrusmq.cli.consume.record_lines import unescaped
 
 #: These options need a schema.
 FOR_CELLS = ("decimal", "thousands", "date_formats", "zone", "clock_change")
+#: The no-break and thin spaces, and the apostrophes, with which spreadsheets group digits, and their plain forms.
+FINE_MARKS = dict.fromkeys("\xa0\u202f\u2009", " ") | dict.fromkeys("\u2019\u02bc", "'")
+
+
+class _Mark(click.Choice[str]):
+    """A mark for thousands. One that is pasted from a spreadsheet stands for its plain form."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return super().convert(FINE_MARKS.get(value, value), param, ctx)
 
 
 def _delimiter(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
@@ -59,7 +68,20 @@ def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ..
             datetime.strptime(datetime.now(UTC).strftime(pattern), pattern)
         except (ValueError, re.error):
             raise click.BadParameter("it must be raw, %s, excel, or a pattern such as %d/%m/%Y, without %Z") from None
+
+        _refuse_lost_parts(pattern)
     return patterns
+
+
+def _refuse_lost_parts(pattern: str) -> None:
+    """strptime drops or makes up a part of the time if these don't come together."""
+    letters = set(re.findall("%(.)", pattern))
+    if "p" in letters and "I" not in letters:
+        raise click.BadParameter(f"{pattern} would ignore AM and PM: with %p, write the hour as %I")
+    if "I" in letters and "p" not in letters:
+        raise click.BadParameter(f"{pattern} would read 12:30 as 00:30: add %p, or write the hour as %H")
+    if "d" in letters and letters.isdisjoint("mbBj"):
+        raise click.BadParameter(f"{pattern} has a day but no month: the month is %m, and %M is the minute")
 
 
 def _zone(_: click.Context, __: click.Parameter, text: str | None) -> tzinfo | None:
@@ -94,9 +116,7 @@ _OPTIONS = (
     click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells."),
     click.option("--ragged", "is_ragged", is_flag=True, default=None, help="For CSV: rows may differ in length."),
     click.option("--decimal", type=click.Choice((".", ",")), help="For CSV with --schema: the decimal mark."),
-    click.option(
-        "--thousands", type=click.Choice(",.' "), metavar="MARK", help="For CSV with --schema: such as , in 12,000."
-    ),
+    click.option("--thousands", type=_Mark(",.' "), metavar="MARK", help="For CSV with --schema: such as , in 12,000."),
     click.option(
         "--date-format",
         "date_formats",

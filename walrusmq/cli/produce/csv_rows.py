@@ -7,11 +7,13 @@ import re
 from collections.abc import Callable, Iterator
 from typing import NoReturn
 
+from walrusmq.cli.produce import csv_conflicts
 from walrusmq.cli.produce.csv_columns import Columns, NewNames, Row
 from walrusmq.cli.produce.csv_layout import (
     DELIMITERS,
     Footers,
     Kind,
+    Lines,
     Quoting,
     Sample,
     classify,
@@ -57,6 +59,7 @@ class CsvReader:
         self.line = 0
         """Where the latest row begins."""
         self._delimiter = delimiter
+        self._is_delimiter_given = delimiter is not None
         self._header_line = header_line
         self._note = note
         self._has_quotes = has_quotes
@@ -65,6 +68,13 @@ class CsvReader:
         self._quoting: Quoting = csv.QUOTE_NONE if has_quotes is False else csv.QUOTE_MINIMAL
 
         self._sample: list[tuple[int, str]] | None = []
+        self._above: Lines = []
+        """The first lines above the given header."""
+        self._skipped: Lines = []
+        """The skipped lines among the sample. They are followed once the delimiter is known."""
+        self._held_characters = 0
+        self._is_header_after_skip = False
+        self._skipped_quotes = csv_conflicts.SkippedQuotes()
         self._sampled_lines = 0
         self._sampled_characters = 0
         self._begun: list[str] = []
@@ -103,8 +113,9 @@ class CsvReader:
             raise UnreadableText(f"line {number} isn't UTF-8: name its encoding, as in --encoding {example}") from None
 
         if number < (self._header_line or 0):
-            return
-        if number == 1 and (declared := _DECLARED_DELIMITER.fullmatch(line.rstrip("\r\n"))):
+            if len(self._above) < SAMPLE_LINES and len(line) <= MAX_ROW_CHARACTERS // SAMPLE_LINES:
+                self._above.append((number, line))
+        elif number == 1 and (declared := _DECLARED_DELIMITER.fullmatch(line.rstrip("\r\n"))):
             self._delimiter = self._delimiter or declared[1]
         elif self._sample is None:
             yield from self._rows(number, line)
@@ -114,6 +125,29 @@ class CsvReader:
             self._sampled_characters += len(line) + SAMPLE_LINES  # empty lines take room too
             if self._sampled_lines >= SAMPLE_LINES or self._sampled_characters > MAX_ROW_CHARACTERS:
                 yield from self._read_sample()
+
+    def skip(self, number: int, content: bytes) -> None:
+        """Leave out a line. Raises UnreadableText if a row or the header needs it."""
+        if number == self._header_line:
+            raise UnreadableText(
+                f"line {number} is both the --header-line and in --skip-lines: "
+                "to send the rows without their header, use --header-line 0"
+            )
+
+        line = content.decode(errors="replace")
+        if self._sample is None:
+            self._follow_skipped(number, line)
+        elif self._held_characters <= MAX_ROW_CHARACTERS:
+            self._skipped.append((number, line))
+            self._held_characters += len(line) + SAMPLE_LINES
+
+    def _follow_skipped(self, number: int, line: str) -> None:
+        if self._begun:
+            raise UnreadableText(csv_conflicts.describe_cut_row(self.line, "all of them"))
+
+        self._is_header_after_skip |= not self._names and bool(line.strip())
+        if self._has_quotes is not False:
+            self._skipped_quotes.skip(number, line, self._delimiter or ",")
 
     def finish(self) -> Iterator[Row]:
         """Yield the remaining rows. Raises UnreadableText."""
@@ -140,15 +174,27 @@ class CsvReader:
 
         sample = self._sample
         self._sample = None
+        if self._is_delimiter_given and self._delimiter:
+            csv_conflicts.check_delimiter(
+                self._delimiter, sample, self._quoting, self._note, has_header_line=self._header_line is not None
+            )
+
         self._delimiter = self._delimiter or find_delimiter(sample, self._quoting)
         self._start = Sample(sample, self._delimiter, self._quoting)
         if self._start.may_be_split_at_spaces():
             self._note("Each line is sent as one cell. If spaces separate the columns, add --delimiter ' '.")
 
-        for number, line in sample:
-            yield from self._rows(number, line)
+        skipped = dict(self._skipped)
+        for number, line in sorted([*sample, *self._skipped]):
+            if number in skipped:
+                self._follow_skipped(number, line)
+            else:
+                yield from self._rows(number, line)
 
     def _rows(self, number: int, line: str) -> Iterator[Row]:
+        if self._skipped_quotes.open_line:
+            self._skipped_quotes.check(number, line, self._delimiter or ",")
+
         cells = self._cells(number, line)
         if cells is None:
             return
@@ -157,6 +203,7 @@ class CsvReader:
         if has_text:
             self._check_ending(number, line, cells)
         if has_text and not self._names and self._header_line == 0:
+            csv_conflicts.check_first_row(self.line, cells, self._new_names.in_order)
             self._name_columns([""] * len(cells), len(cells))
 
         if has_text and not self._names:
@@ -323,8 +370,21 @@ class CsvReader:
             names.insert(0, "")
 
         self._name_columns(names, max(len(names), len(cells)))
-        if self._title_line:
+        self._compare_header_with_options(names)
+
+        is_after_skip = self._is_header_after_skip and self._header_line is None
+        is_below_given = self.line > (self._header_line or self.line)
+        if self._title_line or is_after_skip or is_below_given:
             self._note(f"Line {self.line} is the header ({shown(names[0])}, ...). The text above it isn't sent.")
+
+    def _compare_header_with_options(self, names: list[str]) -> None:
+        if self._above:
+            above = Sample(self._above, self._delimiter or ",", self._quoting)
+            csv_conflicts.check_lines_above(self.line, names, above, self._start, self._note)
+
+        if given := self._new_names.in_order:
+            is_guessed = self._header_line is None
+            csv_conflicts.check_replaced_header(self.line, names, given, self._start, self._note, is_guessed=is_guessed)
 
     def _name_columns(self, names: list[str], max_width: int) -> None:
         self._names = names

@@ -55,6 +55,18 @@ def on_one_line(text: str) -> str:
     return _STRING_OR_BLANKS.sub(r"\1", text) if "\n" in text or "\r" in text else text
 
 
+def end_of_leading_json(line: bytes) -> int:
+    """Where the JSON object ends that a line begins with. 0 if there is none."""
+    text = line.decode("latin-1")
+    if not text.startswith("{") or has_too_many_parts(text):
+        return 0
+
+    try:
+        return _decode(text)[1]
+    except (ValueError, RecursionError):
+        return 0
+
+
 def _name_cause(error: json.JSONDecodeError) -> str:
     if error.doc.startswith(("//", "/*", "#"), error.pos):
         return "JSON has no comments"

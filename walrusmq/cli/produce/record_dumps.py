@@ -8,12 +8,12 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from walrusmq.cli.consume.record_lines import BASE64
 from walrusmq.cli.produce.json_values import MAX_PARTS, has_too_many_parts
-from walrusmq.cli.produce.tool_exports import as_dump, tool_of
+from walrusmq.cli.produce.tool_exports import KAFKA_UI, as_dump, may_hide_base64, tool_of
 from walrusmq.runtime.text.saved_text import MAX_LINE_BYTES
 
 MAX_RECORD_BYTES = MAX_LINE_BYTES
@@ -28,7 +28,9 @@ SECONDS = range(10**9, 10**10)
 PLACE = frozenset({"topic", "partition", "offset"})
 OUR_FIELDS = PLACE | {"timestamp", "key", "key" + BASE64, "value", "value" + BASE64, "headers"}
 KCAT_FIELDS = PLACE | {"tstype", "ts", "broker", "key", "payload", "headers"}
+KAF_FIELDS = frozenset({"partition", "offset", "timestamp", "key", "payload"})
 HEADER_FIELDS = frozenset({"name", "name" + BASE64, "key", "value", "value" + BASE64})
+CONTENT_NAMES = frozenset({"key", "value", "headers"})
 NUMBERS = frozenset({"partition", "timestamp", "ts"})
 RPK_LAST_FIELDS = ["timestamp", "partition", "offset"]
 """The last fields of rpk's records.
@@ -43,6 +45,12 @@ INCOMPLETE = {
     ),
 }
 """Fields which show that a dump can't restore its records."""
+EXACT_DUMP = "`walrusmq consume TOPIC --json` keeps all bytes"
+FROM_KAF = f"is from kaf, which loses binary data and can't tell null from empty: {EXACT_DUMP}"
+FROM_KAFKACTL = (
+    f"may be from kafkactl, which writes binary data in base64 without marking it. It is sent as text: {EXACT_DUMP}"
+)
+REPLACED = f"has U+FFFD, which tools write in place of binary data. It is sent as it is: {EXACT_DUMP}"
 
 Headers = tuple[tuple[str, bytes | None], ...]
 Fields = dict[str, Any]
@@ -81,9 +89,14 @@ class DumpReader:
 
     rpk omits both null and empty values. ``missing_value`` says which is meant: ``"tombstone"`` or ``"empty"``.
     With ``content_only``, ``missing_value`` applies to any record, and only the key, value and headers are read.
+    ``warn`` hears once of each way in which data may have been lost. Its text follows "line 7".
     """
 
-    def __init__(self, missing_value: str | None = None, *, content_only: bool = False) -> None:
+    def __init__(
+        self, missing_value: str | None = None, *, content_only: bool = False, warn: Callable[[str], None] | None = None
+    ) -> None:
+        self._warn = warn
+        self._warned: set[str] = set()
         self._content_only = content_only
         self._missing_value = missing_value
         self._begun = bytearray()
@@ -158,16 +171,15 @@ class DumpReader:
 
     def _from_fields(self, fields: Fields, text: str) -> InputRecord:
         if tool := tool_of(fields):
-            try:
-                fields = as_dump(tool, text)
-            except ValueError as error:
-                raise BadRecord(str(error)) from None
+            fields = self._from_export(tool, fields, text)
 
         is_kcats = "payload" in fields and fields.keys() >= PLACE
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
         known = KCAT_FIELDS if is_kcats else OUR_FIELDS
+        if "payload" in fields and fields.keys() >= KAF_FIELDS:
+            self._check_kafs(is_readable=is_kcats)
         if self._content_only and INCOMPLETE.keys().isdisjoint(fields):
-            fields = {name: content for name, content in fields.items() if name in known and name not in NUMBERS}
+            fields = self._content_of(fields, known)
 
         if not known.issuperset(fields):
             unknown = next(name for name in fields if name not in known)
@@ -179,6 +191,9 @@ class DumpReader:
         # unescaped.
         if is_rpks and "\\ufffd" in text.replace("\\\\", ""):
             raise BadRecord("held binary data, which rpk replaced with \\ufffd: use `walrusmq consume TOPIC --json`")
+
+        if (tool or is_kcats or is_rpks) and "\ufffd" in text:
+            self._warn_once(REPLACED)
 
         errors = "surrogateescape" if is_kcats else "strict"
         value_name = "payload" if is_kcats else "value"
@@ -193,6 +208,45 @@ class DumpReader:
         headers = () if fields.get("headers") is None else tuple(_headers(fields["headers"], errors))
         partition = _number(fields, "partition", MAX_PARTITION)
         return InputRecord(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
+
+    def _warn_once(self, text: str) -> None:
+        if self._warn is not None and text not in self._warned:
+            self._warned.add(text)
+            self._warn(text)
+
+    def _from_export(self, tool: str, fields: Fields, text: str) -> Fields:
+        try:
+            dump = as_dump(tool, text)
+        except ValueError as error:
+            raise BadRecord(str(error)) from None
+
+        if tool == KAFKA_UI and may_hide_base64(fields, dump):
+            self._warn_once(FROM_KAFKACTL)
+        return dump
+
+    def _check_kafs(self, *, is_readable: bool) -> None:
+        """One of kaf's two formats has kcat's names for the content."""
+        if not is_readable:
+            raise BadRecord(FROM_KAF)
+        if not self._content_only:
+            raise BadRecord(f"{FROM_KAF}. To send what it has, add --content-only")
+        self._warn_once(FROM_KAF)
+
+    def _content_of(self, fields: Fields, known: frozenset[str]) -> Fields:
+        """The fields for ``content_only``. Content under a name that we don't know must not vanish in silence."""
+        content = {name: field for name, field in fields.items() if name in known and name not in NUMBERS}
+        has_value = not content.keys().isdisjoint(("value", "value" + BASE64, "payload"))
+
+        for name in fields:
+            if name in known:
+                continue
+            if not has_value and self._missing_value and not fields.keys() >= PLACE:
+                advice = 'call the value "value", or leave out --json to store each object whole'
+                raise BadRecord(f'has no "value", so --content-only would drop its field {_quoted(name)}: {advice}')
+            if name.lower() in CONTENT_NAMES and name.lower() not in fields:
+                self._warn_once(f'has a field that --content-only leaves out, since it isn\'t spelt "{name.lower()}"')
+
+        return content
 
     def _for_missing_value(self, is_rpks: bool) -> bytes | None:
         if not (is_rpks or (self._content_only and self._missing_value)):

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.cli.produce.encoding_check import EncodingCheck
 from walrusmq.cli.produce.gzip_input import Unpacker
-from walrusmq.cli.produce.json_values import JsonSplitter, on_one_line
+from walrusmq.cli.produce.json_values import JsonSplitter, end_of_leading_json, on_one_line
 from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, InputRecord, OtherJson, fields_of
 from walrusmq.cli.produce.tool_exports import tool_of
 from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 FORMATS = ("lines", "json", "jsonl", "csv")
 SUFFIXES = {".json": "json", ".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv", ".tsv": "csv"}
 MAX_SHOWN_NAMES = 10
+MAX_FOOTER_LINES = 10
+"""If ``--skip-lines 90-`` leaves out more than this, the file may have grown since the option was chosen."""
 
 Numbered = tuple[int, InputRecord]
 
@@ -79,7 +83,11 @@ class RecordReader:
         self._note = note
         self._unpacker = Unpacker()
         self._lines = LineSplitter(encoding=syntax.encoding, keeps_ends=syntax.format == "csv" and not syntax.as_json)
-        self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only) if syntax.as_json else None
+        self._encoding_check = EncodingCheck(syntax.encoding)
+        self._dump: DumpReader | None = None
+        if syntax.as_json:
+            self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only, warn=self._warn_of_record)
+
         self._has_text = False
         self._items = 0
         self._first_line = 0
@@ -100,7 +108,7 @@ class RecordReader:
                 note,
                 has_quotes=syntax.has_quotes,
                 is_ragged=bool(syntax.is_ragged),
-                new_names=csv_columns.NewNames(syntax.columns, syntax.renamed),
+                new_names=csv_columns.NewNames(syntax.columns, syntax.renamed, syntax.skipped_columns),
             )
             if syntax.field_forms is not None:
                 self._cells = csv_cells.CellReader(
@@ -121,9 +129,9 @@ class RecordReader:
         """Yield each complete record with its number. An empty chunk is the end. Raises BadInput."""
         try:
             for piece in self._unpacker.feed(chunk):
-                yield from self._parse(self._lines.as_utf8(piece, is_last=False), is_last=False)
+                yield from self._parse(piece, is_last=False)
             if not chunk:
-                yield from self._parse(self._lines.as_utf8(b"", is_last=True), is_last=True)
+                yield from self._parse(b"", is_last=True)
         except UnreadableText as error:
             raise BadInput(str(error)) from None
         except BadRecord as error:
@@ -131,7 +139,13 @@ class RecordReader:
             advice = self._advice() if isinstance(error, OtherJson) else ""
             raise BadInput(f"line {self._first_line}{item} {error}{advice}") from None
 
-    def _parse(self, data: bytes, *, is_last: bool) -> Iterator[Numbered]:
+    def _warn_of_record(self, text: str) -> None:
+        self._note(f"Warning: line {self._first_line} {text}.")
+
+    def _parse(self, piece: bytes, *, is_last: bool) -> Iterator[Numbered]:
+        self._encoding_check.feed(piece, is_last=is_last)
+        data = self._lines.as_utf8(piece, is_last=is_last)
+
         if self._dump is not None and not self._has_text and (start := data.lstrip()):
             self._has_text = True
             if start.startswith(b"["):
@@ -162,7 +176,9 @@ class RecordReader:
     def _rows(self, table: CsvReader, data: bytes, *, is_last: bool) -> Iterator[Row]:
         for line in self._lines.split(data, is_last=is_last):
             number = self._lines.count
-            if not any(number in span for span in self._syntax.skipped_lines):
+            if any(number in span for span in self._syntax.skipped_lines):
+                table.skip(number, line)
+            else:
                 yield from table.parse(number, line)
         if is_last:
             yield from table.finish()
@@ -175,6 +191,8 @@ class RecordReader:
         for span in self._syntax.skipped_lines:
             if span.start > self._lines.count:
                 yield f"--skip-lines {span.start} had no effect: the input ends in line {self._lines.count}."
+            elif span.stop > sys.maxsize and (lines := self._lines.count - span.start + 1) > MAX_FOOTER_LINES:
+                yield f"--skip-lines {span.start}- has left out {lines:,} lines."
         if self._cells is not None:
             yield from self._cells.closing_notes()
 
@@ -188,6 +206,7 @@ class RecordReader:
             if dump is None and not self._has_text and line.strip():
                 self._has_text = True
                 self._warn_of_spread_json(line)
+                self._refuse_cut_json(line)
             if (sent := self._from_text(line) if dump is None else dump.parse(line)) is not None:
                 yield lines.count, sent
 
@@ -199,6 +218,17 @@ class RecordReader:
         is_spread = bare.startswith((b"{", b"[")) and bare.endswith((b"{", b"[", b","))
         if not self._syntax.is_chosen and (is_spread or bare.startswith(b"[{")):
             self._note("The input looks like JSON, but each line becomes a record. --format json sends each value.")
+
+    def _refuse_cut_json(self, line: bytes) -> None:
+        separator = self._syntax.separator
+        if not separator or self._syntax.is_chosen or separator not in line:
+            return
+
+        if line.index(separator) < end_of_leading_json(line):
+            raise BadRecord(
+                f"has {os.fsdecode(separator)!r} inside JSON, which --key-separator would cut: use another "
+                "separator, or --format jsonl with --key-field. To cut it there, add --format lines"
+            )
 
     def _from_text(self, line: bytes) -> InputRecord | None:
         sent = self._split(line)

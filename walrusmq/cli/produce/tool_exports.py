@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Collection
 from datetime import datetime
@@ -25,6 +26,24 @@ def tool_of(names: Collection[str]) -> str | None:
     if "Offset" in names and KAFKA_UI_PLACE.issubset(names) and KAFKA_UI_FIELDS.issuperset(names):
         return KAFKA_UI
     return None
+
+
+def may_hide_base64(names: Collection[str], dump: Fields) -> bool:
+    """Whether a record with Kafka UI's names is from kafkactl, which writes binary data in base64 without saying so.
+
+    Kafka UI begins with the value. ``dump`` is the result of `as_dump`.
+    """
+    if next(iter(names)) == "Value":
+        return False
+    return any(map(_could_be_binary, (dump["key"], dump["value"], *dump["headers"].values())))
+
+
+def _could_be_binary(text: object) -> bool:
+    try:
+        base64.b64decode(text if isinstance(text, str) else "", validate=True).decode()
+    except ValueError as error:
+        return isinstance(error, UnicodeDecodeError)
+    return False
 
 
 def as_dump(tool: str, text: str) -> Fields:

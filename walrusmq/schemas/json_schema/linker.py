@@ -225,6 +225,8 @@ class _Linker:
 
         if "type" in content:
             node["type"] = [content["type"]] if isinstance(content["type"], str) else content["type"]
+        if isinstance(content.get("format"), str):
+            node.format = content["format"]
         node.update({key: content[key] for key in (*_PLAIN, *has(_NEWER_PLAIN)) if key in content})
 
         for key in has(_NAMED_SCHEMAS):

@@ -18,7 +18,10 @@ class Node(dict[str, Any]):
     - ``unresolved`` has a ``$ref`` that leads nowhere, which only a stored schema may have.
     """
 
-    __slots__ = ()
+    __slots__ = ("format",)
+
+    format: str
+    """Set only if the subschema has this keyword. It constrains nothing, so it is no key."""
 
     def __repr__(self) -> str:
         return "the schema"  # Error messages include this text, and shared nodes could make a real repr huge.

@@ -24,6 +24,7 @@ _KINDS = {
     "integer": FieldKind.INTEGER,
     "number": FieldKind.DECIMAL,
 }
+_FORMATS = {"date": FieldKind.DATE, "date-time": FieldKind.TIMESTAMP}
 
 
 class JsonSchema(Schema):
@@ -65,13 +66,12 @@ class JsonSchema(Schema):
         return json_text.printed(json_text.with_sorted_keys(self._content) if normalize else self._content)
 
     def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
-        types: dict[str, set[str]] = {}
+        parts: dict[str, list[Node]] = {}
         for node in _with_subschemas(self._root):
             for name, field in node.get("properties", {}).items():
-                for part in _with_subschemas(field):
-                    types.setdefault(name, set()).update(part.get("type", ()))
+                parts.setdefault(name, []).extend(_with_subschemas(field))
 
-        return {name: _form_of(found or {"string"}) for name, found in types.items()}
+        return {name: _form_of(found) for name, found in parts.items()}
 
     def field_names(self) -> set[str]:
         return set(self._root.get("properties", ()))
@@ -119,11 +119,26 @@ class JsonSchema(Schema):
         return value
 
 
-def _form_of(types: set[str]) -> FieldForm:
+def _form_of(parts: list[Node]) -> FieldForm:
+    types = {name for part in parts for name in part.get("type", ())} or {"string"}
     kinds = FieldKind(0)
     for name in types - {"null"}:
         kinds |= _KINDS.get(name, FieldKind.OTHER)
-    return FieldForm(kinds or FieldKind.OTHER, is_nullable="null" in types)
+
+    text_kinds = _dates_of(parts) if kinds == FieldKind.TEXT else FieldKind(0)
+    return FieldForm(kinds or FieldKind.OTHER, is_nullable="null" in types, text_kinds=text_kinds)
+
+
+def _dates_of(parts: list[Node]) -> FieldKind:
+    """The kinds of dates that a string's formats name. None of them if it may be other text too."""
+    kinds = FieldKind(0)
+    for part in parts:
+        if kind := _FORMATS.get(getattr(part, "format", "")):
+            kinds |= kind
+        elif "string" in part.get("type", ()):
+            return FieldKind(0)
+
+    return kinds
 
 
 def _with_subschemas(root: Node) -> list[Node]:

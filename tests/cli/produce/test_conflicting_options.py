@@ -1,0 +1,246 @@
+"""No option of ``produce`` discards or moves data in silence, and a dump that may have lost some gets a warning."""
+
+import json
+import random
+import sys
+from datetime import UTC, timedelta, timezone
+
+import pytest
+from support.seeds import seeds
+
+from walrusmq.cli import main
+from walrusmq.cli.produce.csv_cells import CellReader
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+from walrusmq.schemas.json_schema.schema import JsonSchema
+from walrusmq.schemas.schema import FieldForm, FieldKind
+
+CSV = Syntax("t", format="csv")
+DUMP = Syntax("t", as_json=True)
+TOKYO = timezone(timedelta(hours=9))
+
+
+def load(text, syntax=CSV, size=1000, **options):
+    """The records, and all notes as one text."""
+    notes = []
+    data = text if isinstance(text, bytes) else text.encode()
+    reader = RecordReader(syntax._replace(**options), notes.append)
+    chunks = [data[at : at + size] for at in range(0, len(data), size)]
+    return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)], " ".join(notes)
+
+
+def lines(first, last=None):
+    return (range(first, (last or first) + 1),)
+
+
+@pytest.mark.parametrize("seed", seeds(3, 100))
+def test_with_any_options_each_row_is_sent_whole_under_its_names_or_the_user_is_told(seed):
+    chance = random.Random(seed)
+    names = ["id", "name", "tier"]
+    silent_loads = 0
+    for _ in range(200):
+        tiers = chance.choice([["gold", "silver"], ["1", "2"]])
+        rows = [[f"k{row}", chance.choice(["Ann", "Bo"]), chance.choice(tiers)] for row in range(chance.randint(2, 5))]
+        has_header = chance.random() < 0.5
+        text = "".join(",".join(cells) + "\n" for cells in [names] * has_header + rows)
+
+        header_line = chance.choice([None, None, 0, 2, 3])
+        columns = tuple(chance.sample(names, 3) if has_header and header_line is None else names)
+        try:
+            records, notes = load(text, columns=columns, header_line=header_line, delimiter=chance.choice([None, ";"]))
+        except BadInput:
+            continue
+
+        if not notes:
+            silent_loads += 1
+            assert [json.loads(sent.value) for sent in records] == [dict(zip(names, row, strict=True)) for row in rows]
+
+    assert silent_loads > 5
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "cause", "remedy", "count"),
+    [
+        ("Ann,gold\nBo,tin\n", {"columns": ("a", "b")}, "--header-line 0 to send it", {"header_line": 0}, 2),
+        ("Who,What\nBo,tin\n", {"columns": ("a", "b")}, "--header-line 1 to leave", {"header_line": 1}, 1),
+        ("b,a\n1,2\n", {"columns": ("a", "b")}, "in the file's order", {"columns": ("b", "a")}, 1),
+        ("A,B\n1,2\n", {"columns": ("a", "b"), "header_line": 0}, "use --header-line 1", {"header_line": 1}, 1),
+        ("a,b\nx,1\ny,2\n", {"header_line": 2}, "use --header-line 1", {"header_line": 1}, 2),
+        ("a,b\nx,1\ny,2\n", {"header_line": 2}, "add --skip-lines 1-1", {"skipped_lines": lines(1)}, 1),
+        ("a,b\nx,y\n", {"header_line": 1, "skipped_lines": lines(1)}, "use --header-line 0", {"header_line": 0}, 1),
+        ("a,b\n1,2\n", {"delimiter": ";"}, "use --delimiter ','", {"delimiter": ","}, 1),
+        ("a,b\n1,2\n", {"delimiter": ";"}, "add --header-line 1", {"header_line": 1}, 1),
+        ('a,b\n1,"x\ny\nz"\n2,w\n', {"skipped_lines": lines(3)}, "all of them", {"skipped_lines": lines(2, 4)}, 1),
+        ('a,b\n"x\ny",1\n2,w\n', {"skipped_lines": lines(2)}, "skip 2-3", {"skipped_lines": lines(2, 3)}, 1),
+        ("a,é\n1,2\n", {"encoding": "cp1252"}, "is UTF-8", {"encoding": None}, 1),
+        ('{"a": 1}\n', {"format": "lines", "separator": b":"}, "add --format lines", {"is_chosen": True}, 1),
+    ],
+)
+@pytest.mark.parametrize("size", [1, 1000])
+def test_a_contradiction_is_refused_with_a_remedy_that_works(text, options, cause, remedy, count, size):
+    with pytest.raises(BadInput, match=cause):
+        load(text, size=size, **options)
+    assert len(load(text, size=size, **options | remedy)[0]) == count
+
+
+@pytest.mark.parametrize("rows_before", [0, 50])
+def test_a_line_with_a_stray_quote_can_be_skipped_but_not_half_a_row(rows_before):
+    start = "a,b\n" + "1,x\n" * rows_before
+    skipped = lines(rows_before + 2)
+
+    records, _ = load(start + '2,"big\n3,"y"\n4,"two\nlines"\n', skipped_lines=skipped)
+    assert len(records) == rows_before + 2
+    with pytest.raises(BadInput, match="leaves out only some"):
+        load(start + '"two\nlines",2\n', skipped_lines=skipped)
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "note"),
+    [
+        ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "Line 1 ('Ann', ...) is the header"),
+        ("Ann,7\nBo,1\n", {"columns": ("a", "b"), "header_line": 1}, "Line 1 ('Ann', ...) is the header"),
+        ("a,b\nAnn,x\nBo,y\n", {"skipped_lines": lines(1)}, "Line 2 is the header ('Ann'"),
+        ("a,b\nAnn,x\nBo,y\n", {"header_line": 2}, "line 1 has as many cells"),
+        ("\nAnn,x\nBo,y\n", {"header_line": 1}, "Line 2 is the header ('Ann'"),
+        ("a,b\n" + "1,2\n" * 20, {"skipped_lines": lines(5, sys.maxsize)}, "has left out 17 lines"),
+    ],
+)
+def test_lines_that_may_be_rows_are_left_out_with_a_note(text, options, note):
+    assert note in load(text, **options)[1]
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
+        ("ID,Full Name\nx,Ann\n", {"columns": ("id", "name")}),
+        ("Orders,\nid,name\nx,Ann\n", {"header_line": 2}),
+        ("name\nLee, Ann\nRay, Bo\n", {"delimiter": ";"}),
+        ("a,b\nGruß“,é\n".encode("cp1252"), {"encoding": "cp1252"}),
+        ("a,b\né,x\n".encode("utf-8-sig"), {"encoding": "cp1252"}),
+        ('{"id": 1}:tea\n', {"format": "lines", "separator": b":t"}),
+    ],
+)
+def test_options_that_agree_with_the_file_need_no_word(text, options):
+    records, notes = load(text, **options)
+    assert records
+    assert not notes
+
+
+@pytest.mark.parametrize("is_ragged", [False, True])
+@pytest.mark.parametrize(
+    ("options", "name"),
+    [({}, "PIN"), ({"renamed": (("PIN", "code"),)}, "code"), ({"columns": ("id", "code")}, "code")],
+)
+def test_a_skipped_column_that_just_misses_is_refused(is_ragged, options, name):
+    with pytest.raises(BadInput, match=f"use --skip-column '{name}'"):
+        load("id,PIN\n1,2\n", skipped_columns=("pin",), is_ragged=is_ragged, **options)
+
+    (sent,), _ = load("id,PIN\n1,2\n", skipped_columns=(name,), is_ragged=is_ragged, **options)
+    assert json.loads(sent.value) == {"id": "1"}
+
+
+def cell_for(field, cell, date_formats=(), zone=None):
+    forms = JsonSchema.parse(json.dumps({"properties": {"a": field}}), {}).field_forms()
+    return CellReader(forms, decimal=None, date_formats=date_formats, zone=zone).read({"a": cell})["a"]
+
+
+def test_the_dates_of_a_json_schema_are_read_as_the_options_say_and_otherwise_stay_text():
+    date = {"type": "string", "format": "date"}
+    stamp = {"anyOf": [{"type": "string", "format": "date-time"}, {"type": "null"}]}
+
+    assert cell_for(date, "04/03/2024", ["%d/%m/%Y"]) == "2024-03-04"
+    assert cell_for(stamp, "2024-03-04 09:30", zone=TOKYO) == "2024-03-04T09:30:00+09:00"
+    assert cell_for(stamp, "", zone=TOKYO) is None
+
+    assert cell_for(stamp, "2024-03-04 09:30") == "2024-03-04 09:30"
+    assert cell_for(date, "04/03/2024", zone=TOKYO) == "04/03/2024"
+    assert cell_for({"anyOf": [date, {"type": "string"}]}, "soon", ["%d/%m/%Y"]) == "soon"
+    with pytest.raises(ValueError, match="add --date-format"):
+        cell_for(date, "4 March", ["%d/%m/%Y"])
+
+
+def cells_of(kind, *date_formats, zone=None, **options):
+    forms = {"a": FieldForm(kind, is_nullable=False)}
+    return CellReader(forms, decimal=None, date_formats=date_formats, zone=zone, **options)
+
+
+@pytest.mark.parametrize(("marks", "option"), [("\xa0\u202f\u2009", " "), ("\u2019\u02bc", "'")])
+def test_thousands_may_have_the_marks_of_a_spreadsheet(marks, option):
+    for mark in marks:
+        row = {"a": f"1{mark}234{mark}567"}
+        assert cells_of(FieldKind.INTEGER, thousands=option).read(row) == {"a": 1_234_567}
+        with pytest.raises(ValueError, match=f"add --thousands {option!r} for 1234567"):
+            cells_of(FieldKind.INTEGER).read(row)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "cell"),
+    [("%z %Y%m%d", "+0900 20240304"), ("%z %Y%m%d", "+09:00 20240304"), ("%w %z %d%m%Y", "1 +0900 4032024")],
+)
+def test_a_pattern_may_have_its_zone_first(pattern, cell):
+    assert cells_of(FieldKind.TIMESTAMP, pattern).read({"a": cell}) == {"a": "2024-03-04T00:00:00+09:00"}
+
+
+def test_a_pattern_neither_makes_up_a_year_nor_drops_a_date_or_a_zone_in_silence():
+    with pytest.raises(ValueError, match="has no year"):
+        cells_of(FieldKind.DATE, "%d/%m").read({"a": "04/03"})
+
+    in_utc = {"a": "04/03/2024 09:30 UTC"}
+    assert cells_of(FieldKind.TIMESTAMP, "%d/%m/%Y %H:%M UTC", zone=UTC).read(in_utc)
+    with pytest.raises(ValueError, match="is in UTC"):
+        cells_of(FieldKind.TIMESTAMP, "%d/%m/%Y %H:%M UTC", zone=TOKYO).read(in_utc)
+
+    times = cells_of(FieldKind.TIME, "excel")
+    times.read({"a": "0.25"})
+    assert not list(times.closing_notes())
+    times.read({"a": "44013.25"})
+    assert "lose their date" in next(times.closing_notes())
+
+
+@pytest.mark.parametrize(("pattern", "remedy"), [("%H:%M %p", "as %I"), ("%I:%M", "as %H"), ("%Y-%M-%d", "is %m")])
+def test_a_pattern_that_would_move_the_time_is_refused(pattern, remedy, capsys):
+    assert main(["produce", "t", "--date-format", pattern]) == 2
+    assert remedy in capsys.readouterr().err
+
+
+KAFKACTL = {"Partition": 0, "Offset": 0, "Key": "k", "Value": "tea", "Timestamp": "2026-01-31T12:00:00Z"}
+KCAT = {"topic": "t", "partition": 0, "offset": 0, "key": "k", "payload": "tea"}
+KAF = KCAT | {"timestamp": "2026-01-31T12:00:00Z", "headers": []}
+RPK = {"topic": "t", "value": "tea", "timestamp": 1_700_000_000_000, "partition": 0, "offset": 0}
+
+
+@pytest.mark.parametrize(
+    ("dump", "lossy", "warning"),
+    [
+        (KAFKACTL, {"Key": "AAAAyA=="}, "kafkactl"),
+        (KAFKACTL, {"Value": "CJYB//4="}, "kafkactl"),
+        (KAFKACTL, {"Headers": {"h": "/w=="}}, "kafkactl"),
+        (KCAT, {"payload": "a\ufffd"}, "U+FFFD"),
+        (RPK, {"value": "a\ufffd"}, "U+FFFD"),
+    ],
+)
+def test_a_dump_that_may_have_lost_binary_data_gets_one_warning(dump, lossy, warning):
+    whole, doubtful = (json.dumps(fields, ensure_ascii=False) + "\n" for fields in (dump, dump | lossy))
+    records, notes = load(whole + doubtful * 2, DUMP)
+
+    assert len(records) == 3
+    assert notes.startswith("Warning: line 2 ")
+    assert notes.count(warning) == 1
+
+
+def test_a_dump_that_keeps_binary_data_gets_no_warning():
+    assert load('{"value": "\ufffd"}\n' + json.dumps({"Value": ""} | KAFKACTL | {"Key": "AAAAyA=="}), DUMP)[1] == ""
+
+
+def test_a_dump_of_kaf_is_refused_for_what_it_loses():
+    with pytest.raises(BadInput, match=r"is from kaf, .* add --content-only"):
+        load(json.dumps(KAF), DUMP)
+
+    (sent,), notes = load(json.dumps(KAF), DUMP, content_only=True)
+    assert (sent.key, sent.value) == (b"k", b"tea")
+    assert "loses binary data" in notes
+
+
+def test_content_under_another_name_does_not_become_a_tombstone():
+    with pytest.raises(BadInput, match='would drop its field "payload"'):
+        load('{"key": "k", "payload": "tea"}', DUMP, content_only=True, missing_value="tombstone")
+    assert 'spelt "key"' in load('{"Key": "k", "value": "tea"}', DUMP, content_only=True)[1]
