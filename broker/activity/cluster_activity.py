@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from copy import copy
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.activity.record_times import sealed_at
 from walrusmq.broker.activity.unreported import Unreported, find_unreported
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.findings.arrivals import Arrivals
 from walrusmq.findings.nodes import clock_ahead_ms
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.protocol.errors import KafkaError
@@ -38,6 +40,11 @@ TIMEOUT_MS = 900
 """A node that takes longer to respond counts as silent. Its previous report stays in use."""
 RETRY_PAUSES_S = (0.01, 0.04, 0.15, 0.4)
 """The pauses before the leaders are asked again for partitions that have moved, or are still loading."""
+PARTITIONS_PER_REQUEST = 1_000
+"""Each may have 20 samples, and a response is encoded in one step."""
+
+PartitionKey = tuple[bytes, int]
+"""A topic's id, and an index."""
 
 
 class OpenEnd(NamedTuple):
@@ -238,21 +245,61 @@ class ClusterActivity:
         responses = await asyncio.gather(*(self._ask_times(holder, asked) for holder, asked in by_holder.items()))
         return times | {
             place: timestamp
-            for asked, timestamps in zip(by_holder.values(), responses, strict=True)
-            for place, timestamp in zip(asked, timestamps, strict=False)
+            for asked, response in zip(by_holder.values(), responses, strict=True)
+            for place, timestamp in zip(asked, response.timestamps, strict=False)
             if timestamp != UNKNOWN_TIME
         }
 
-    async def _ask_times(self, holder: int, places: list[RecordPlace]) -> list[int]:
+    async def arrivals(self, partitions: Sequence[PartitionKey]) -> dict[PartitionKey, Arrivals]:
+        """When records arrived in these partitions. All nodes are asked, since any may have led one lately."""
+        found: dict[PartitionKey, Arrivals] = {}
+        for first in range(0, len(partitions), PARTITIONS_PER_REQUEST):
+            asked = partitions[first : first + PARTITIONS_PER_REQUEST]
+            samples = await self._ask_for_samples(asked)
+            found |= {key: Arrivals(samples[key]) async for key in self._slicer.each(asked)}
+        return found
+
+    async def _ask_for_samples(self, partitions: Sequence[PartitionKey]) -> dict[PartitionKey, list[tuple[int, int]]]:
+        topic_ids, indexes = map(list, zip(*partitions, strict=True))
+        request = DescribeRecordTimesRequest(watched_topic_ids=topic_ids, watched_indexes=indexes)
+        responses = await asyncio.gather(*(self._ask_node(node_id, request) for node_id in self.answering()))
+
+        samples: dict[PartitionKey, list[tuple[int, int]]] = {key: [] for key in partitions}
+        for response in responses:
+            reported = zip(response.sample_ages_ms, response.sample_ends, strict=False)
+            async for key, count in self._slicer.each(zip(partitions, response.sample_counts, strict=False)):
+                samples[key] += islice(reported, count)
+        return samples
+
+    async def skip_markers(self, places: Sequence[RecordPlace]) -> dict[RecordPlace, RecordPlace]:
+        """The first record at or after each place. Those whose leader doesn't answer are left out."""
+        by_leader: dict[int, list[RecordPlace]] = {}
+        async for place in self._slicer.each(dict.fromkeys(places)):
+            if (topic := self._image.topics.get(place.topic_id)) is not None:
+                by_leader.setdefault(topic.partitions[place.partition].open.leader, []).append(place)
+
+        leaders = list(by_leader.keys() & self.answering())
+        responses = await asyncio.gather(*(self._ask_times(leader, by_leader[leader]) for leader in leaders))
+        return {
+            place: place._replace(offset=offset)
+            for leader, response in zip(leaders, responses, strict=True)
+            async for place, offset in self._slicer.each(zip(by_leader[leader], response.record_offsets, strict=False))
+        }
+
+    async def _ask_times(self, holder: int, places: list[RecordPlace]) -> DescribeRecordTimesResponse:
         topic_ids, indexes, offsets = map(list, zip(*places, strict=True))
         request = DescribeRecordTimesRequest(topic_ids=topic_ids, indexes=indexes, offsets=offsets)
+        return await self._ask_node(holder, request)
+
+    async def _ask_node(self, node_id: int, request: DescribeRecordTimesRequest) -> DescribeRecordTimesResponse:
+        """The response is empty if the node gives none."""
         try:
             response: DescribeRecordTimesResponse = await self._call_peer(
-                holder, request, TIMEOUT_MS + self._extra_timeout_ms, self._own.record_times
+                node_id, request, TIMEOUT_MS + self._extra_timeout_ms, self._own.record_times
             )
         except (TransportError, KafkaError):
-            return []
-        return response.timestamps
+            return DescribeRecordTimesResponse()
+        return response
 
     async def _describe(self, node_id: int) -> DescribeActivityResponse | str:
         began_ms = self._clock.now_ms()

@@ -142,6 +142,16 @@ class LagWatch:
             logger.info("group %s has caught up in %s", *key)
 
 
+def count_lags(group_id: str, image: ClusterImage, activity: ClusterActivity) -> Steps[list[Lag]]:
+    """One group's lag in each topic, in records only."""
+    lags = []
+    for group in activity.groups():
+        for reading in readings(group, image) if group.group_id == group_id else ():
+            lag, _ = yield from _count(group, reading, activity)
+            lags.append(lag)
+    return lags
+
+
 def _count(
     group: GroupActivity, reading: OffsetSample, activity: ClusterActivity
 ) -> Steps[tuple[Lag, list[RecordPlace]]]:

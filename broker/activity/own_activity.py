@@ -39,6 +39,7 @@ from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.background import import_missing
 
 if TYPE_CHECKING:
+    from walrusmq.broker.activity.end_history import EndHistory
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.coordination.shards import S, Shards
     from walrusmq.broker.groups.coordinator import GroupCoordinator
@@ -79,6 +80,7 @@ class OwnActivity:
         self,
         node: Services,
         listener: Listener,
+        ends: EndHistory,
         *,
         unready: Callable[[], list[str]],
         warnings: Callable[[], list[str]],
@@ -94,6 +96,7 @@ class OwnActivity:
         self._led = node.led
         self._store = node.store
         self._listener = listener
+        self._ends = ends
         self._slicer = node.slicer
         self._hidden_offsets = HiddenOffsets(node)
         self._unready = unready
@@ -114,8 +117,10 @@ class OwnActivity:
         return {DescribeActivityRequest: activity, DescribeRecordTimesRequest: record_times}
 
     async def record_times(self, request: DescribeRecordTimesRequest) -> DescribeRecordTimesResponse:
-        """When records that this node holds were written."""
-        return await describe_record_times(request, self._node)
+        """The timestamps of records that this node holds, and the recent ends of partitions that it has led."""
+        response = await describe_record_times(request, self._node)
+        await self._slicer.run(self._ends.describe(request, response))
+        return response
 
     async def describe(self, request: DescribeActivityRequest) -> DescribeActivityResponse:
         """Report the current offsets of this node's partitions and groups."""

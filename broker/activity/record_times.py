@@ -42,12 +42,13 @@ async def describe_record_times(request: DescribeRecordTimesRequest, node: Servi
             details = sealed_at(topic.partitions[index], offset)
             is_here = details is None or node.store.holds(details)
             if is_here and (partition := node.led.get(topic_id, index)) is not None:
-                timestamp = _time_in_led(partition, offset, node.store.files)
+                offset, timestamp = _find_in_led(partition, offset, node.store.files)
             elif is_here and details is not None and held_reads < MAX_HELD_READS:
                 held_reads += 1
                 timestamp = await _time_in_held(LocalSegment(topic.name, topic_id, index, details), offset, node.store)
 
         response.timestamps.append(timestamp)
+        response.record_offsets.append(offset)
 
     return response
 
@@ -66,8 +67,8 @@ async def _time_in_held(held: LocalSegment, offset: int, store: SegmentStore) ->
         return UNKNOWN_TIME
 
 
-def _time_in_led(partition: Partition, offset: int, files: Files) -> int:
-    """A marker may be much older than the record after it, so its time counts only if no record follows."""
+def _find_in_led(partition: Partition, offset: int, files: Files) -> tuple[int, int]:
+    """The next record's offset and time. A marker may be much older, so its time counts only if no record follows."""
     timestamp = UNKNOWN_TIME
     for _ in range(MAX_SKIPPED_MARKERS + 1):
         header = _header_at(partition, offset, files)
@@ -79,7 +80,7 @@ def _time_in_led(partition: Partition, offset: int, files: Files) -> int:
             break
         offset = header.last_offset + 1
 
-    return timestamp
+    return offset, timestamp
 
 
 def _header_at(partition: Partition, offset: int, files: Files) -> BatchHeader | None:

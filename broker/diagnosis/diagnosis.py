@@ -6,19 +6,17 @@ import asyncio
 from collections.abc import Collection, Sequence
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
-from walrusmq.broker.diagnosis.backlogs import find_backlogs
-from walrusmq.broker.diagnosis.write_rates import find_write_rates
+from walrusmq.broker.diagnosis.backlogs import Backlogs
 from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.lifecycle import ROUTINE
 from walrusmq.broker.security.gateway_tokens import Client
-from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
 from walrusmq.findings.finding import Finding, from_wire, warning
 from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
-from walrusmq.findings.stuck_groups import Backlog, find_stuck_groups
-from walrusmq.findings.trends import Trend, read_rates
+from walrusmq.findings.stuck_groups import find_stuck_groups
+from walrusmq.findings.trends import Outlook
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
@@ -34,9 +32,8 @@ class Diagnosis:
         self._user = user
         self._access = node.access_of(user.principal, user.host)
 
-        self.stuck: set[str] = set()
-        self.trends: dict[str, dict[str, Trend]] = {}
-        """What `of_applications` has found last, by group and topic."""
+        self.outlooks: dict[str, Outlook] = {}
+        """What `of_applications` has found last, by group."""
 
     async def for_doctor(self, lags: Sequence[Lag], examined: Collection[int]) -> list[Finding]:
         """What ``doctor`` can't see from outside. Through a gateway, that includes the nodes it hasn't ``examined``."""
@@ -70,51 +67,36 @@ class Diagnosis:
 
     async def of_applications(self, lags: Sequence[Lag]) -> list[Finding]:
         """Ask the nodes about their clients, and check producers and groups. A busy node may take seconds."""
-        node = self._node
-        answers = await asyncio.gather(*(self._troubles(live.id) for live in node.image.live_nodes))
-        reports = [answer for answer in answers if isinstance(answer, ClientReport)]
-        failures = [answer for answer in answers if isinstance(answer, Finding)]
+        reports, failures = await self._ask_for_troubles()
+        visible = await self._find_visible(lags)
+        backlogs = Backlogs(self._node, self._activity, reports)
+        await backlogs.find(visible)
+        self.outlooks = backlogs.outlooks
 
-        backlogs = await find_backlogs(reports, node, self._activity)
-        stuck = [group async for group in node.slicer.each(find_stuck_groups(backlogs))]
-        visible = [
+        each = self._node.slicer.each
+        stuck = [group async for group in each(find_stuck_groups(backlogs.unmoved))]
+        explained = [_explain(lag, backlogs) async for lag in each(visible)]
+        return about_applications(reports, stuck, explained) + failures
+
+    async def of_group(self, group: str, lags: Sequence[Lag]) -> Outlook:
+        """Judge one group, given its lags."""
+        reports, _ = await self._ask_for_troubles()  # without its coordinator's report, there is no verdict
+        backlogs = Backlogs(self._node, self._activity, reports)
+        await backlogs.find(await self._find_visible(lags))
+        return backlogs.outlooks.get(group, Outlook())
+
+    async def _find_visible(self, lags: Sequence[Lag]) -> list[Lag]:
+        return [
             lag
-            async for lag in node.slicer.each(lags)
+            async for lag in self._node.slicer.each(lags)
             if (lag.records or lag.unknown_partitions) and self._access.sees(lag.topic, lag.group)
         ]
 
-        self.stuck = {group.group for group in stuck}
-        self.trends = await self._find_trends(reports, visible)
-        return about_applications(reports, stuck, await self._explain(visible, backlogs)) + failures
-
-    async def _find_trends(self, reports: list[ClientReport], lags: list[Lag]) -> dict[str, dict[str, Trend]]:
-        reads = read_rates(reports)
-        late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S and (lag.group, lag.topic) in reads]
-        late.sort(key=lambda lag: -(lag.seconds or 0))
-        writes = await find_write_rates((lag.topic for lag in late), self._node, self._activity)
-
-        trends: dict[str, dict[str, Trend]] = {}
-        async for lag in self._node.slicer.each(late):
-            if lag.topic in writes and lag.group not in self.stuck and not lag.is_blocked:
-                trend = Trend(lag.records, reads[lag.group, lag.topic], writes[lag.topic])
-                trends.setdefault(lag.group, {})[lag.topic] = trend
-        return trends
-
-    async def _explain(self, lags: list[Lag], backlogs: list[Backlog]) -> list[Lag]:
-        """Add the trends, and the partitions that wait."""
-        waiting: dict[tuple[str, str], list[int]] = {}
-        async for backlog in self._node.slicer.each(backlogs):
-            if backlog.is_waiting:
-                topic, index = backlog.suspect.where
-                waiting.setdefault((backlog.suspect.group, topic), []).append(index)
-
-        return [
-            lag._replace(
-                trend=self.trends.get(lag.group, {}).get(lag.topic),
-                waiting=tuple(sorted(waiting.get((lag.group, lag.topic), ()))),
-            )
-            async for lag in self._node.slicer.each(lags)
-        ]
+    async def _ask_for_troubles(self) -> tuple[list[ClientReport], list[Finding]]:
+        """The nodes' reports, and warnings about the nodes that have given none."""
+        answers = await asyncio.gather(*(self._troubles(live.id) for live in self._node.image.live_nodes))
+        reports = [answer for answer in answers if isinstance(answer, ClientReport)]
+        return reports, [answer for answer in answers if isinstance(answer, Finding)]
 
     async def _troubles(self, node_id: int) -> ClientReport | Finding | None:
         if not can_report(self._node, node_id):
@@ -166,3 +148,13 @@ class Diagnosis:
             clock_ahead_ms=self._activity.clocks_ahead_ms.get(node_id),
             enforces_acls=health.enforces_acls,
         )
+
+
+def _explain(lag: Lag, backlogs: Backlogs) -> Lag:
+    """Add the trend, and the partitions that wait."""
+    if (lag.group, lag.topic) in backlogs.keeping_up:
+        return lag._replace(seconds=None)  # its records may have been old when they arrived
+
+    outlook = backlogs.outlooks.get(lag.group, Outlook())
+    waiting = sorted(index for topic, index in outlook.waiting if topic == lag.topic)
+    return lag._replace(trend=outlook.trends.get(lag.topic), waiting=tuple(waiting))

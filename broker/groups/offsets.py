@@ -117,6 +117,8 @@ class Offsets:
             if (meter := self._meters.get((group_id, topic))) is None:
                 meter = self._meters[group_id, topic] = ReadMeter()
             meter.count(committed.offset - present.offset, committed.commit_ms)
+        else:
+            self._meters.pop((group_id, topic), None)  # it has missed what was read in this partition
         partitions[partition] = committed
 
         size_bytes = bytes_of_offset(committed)

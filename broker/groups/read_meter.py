@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 SPAN_MS = 20_000
 """A rate covers between one and two of these spans. It runs from commit to commit, so their rhythm doesn't show."""
-MIN_SPAN_MS = 3_000
+MIN_SPAN_MS = 15_000
+"""Members commit at different times. In a shorter span, one commit more or less would decide the rate."""
 OVERDUE_MS = 15_000
 """After this long without an advance, the rate begins to fall."""
 IDLE_MS = 60_000

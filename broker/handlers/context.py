@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import TransactionPeers
+    from walrusmq.protocol.messages.clients import GroupOutlook
     from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
@@ -130,6 +131,9 @@ class Diagnostics(Protocol):
 
     async def diagnose(self, user: Client, examined: list[int]) -> list[ReportedWarning]:
         """The findings that ``walrusmq doctor`` can't make itself, given its user and the nodes it has examined."""
+
+    async def find_outlook(self, user: Client, group: str) -> GroupOutlook:
+        """Where a group's lag is heading, in the topics that the user may see."""
 
 
 class OwnRegistry(NamedTuple):

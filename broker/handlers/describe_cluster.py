@@ -8,6 +8,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import (
     CLUSTER,
     DESCRIBE,
+    GROUP,
     NOT_ASKED_FOR,
     cluster_operations,
     in_handler,
@@ -45,6 +46,8 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
         return _with_clients(request.clients, response, context)
     if request.diagnoses and not response.error_code:
         return _with_warnings(request, response, context)
+    if request.outlook_of and not response.error_code:
+        return _with_outlook(request.outlook_of, response, context)
     if request.include_details and not response.error_code:
         return _with_details(request, response, context)
     return response
@@ -74,6 +77,11 @@ async def _with_warnings(
 
     response.warnings = await context.node.diagnostics.diagnose(_user(context), examined)
     response.is_diagnosed = True
+    return response
+
+
+async def _with_outlook(group: str, response: DescribeClusterResponse, context: Context) -> DescribeClusterResponse:
+    response.outlook = await context.node.diagnostics.find_outlook(_user(context), group)
     return response
 
 
@@ -115,6 +123,8 @@ def _build_response(request: DescribeClusterRequest, context: Context) -> Descri
         _check_endpoint_type(request.endpoint_type)
         if request.include_details or request.diagnoses or request.clients.node_id != NO_NODE:
             context.access.require(DESCRIBE, CLUSTER)
+        if request.outlook_of:
+            context.access.require(DESCRIBE, GROUP, request.outlook_of)
     except KafkaError as error:
         return DescribeClusterResponse(error_code=error.code, error_message=str(error))
 

@@ -69,6 +69,7 @@ class Clients:
         if (coordinator := self._node.groups.started) is not None:
             await run(_find_flapping_groups(coordinator, access, report))
             report.unmoved_since_ms = self._node.clock.now_ms() - UNMOVED_MS
+            report.unmoved_ms = UNMOVED_MS
             await run(find_unmoved_offsets(coordinator, self._node.image, access, report))
             await run(find_read_rates(coordinator, access, report, self._node.clock.now_ms()))
         return DescribeClientsResponse(report=report)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from walrusmq.broker.activity.end_history import EndHistory
 from walrusmq.broker.on_demand import OnDemand
 from walrusmq.runtime.work.background import import_in_thread
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.security.gateway_tokens import Client
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.listener import Listener
+    from walrusmq.protocol.messages.clients import GroupOutlook
     from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
     from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
     from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
@@ -63,6 +65,7 @@ class NodeDiagnostics:
         self._load = load
         self._describe_ports = describe_ports
 
+        self.ends = EndHistory(services)
         self._own_activity = OnDemand(self._new_own_activity)
         self._overview = OnDemand(self._new_overview)
         services.cluster.register_handlers(self._peer_handlers)
@@ -98,6 +101,11 @@ class NodeDiagnostics:
         overview = await self.load_overview()
         return await overview.diagnose(user, examined)
 
+    async def find_outlook(self, user: Client, group: str) -> GroupOutlook:
+        """See `Diagnostics.find_outlook`."""
+        overview = await self.load_overview()
+        return await overview.find_outlook(user, group)
+
     async def load_overview(self) -> OverviewPages:
         """The overview's pages. A thread imports them, because that would hold the event loop for too long."""
         if self._overview.started is None:
@@ -132,6 +140,7 @@ class NodeDiagnostics:
         return OwnActivity(
             self._services,
             self._ports.listener,
+            self.ends,
             unready=self._readiness.reasons,
             warnings=self._readiness.warnings,
             is_catching_up=self._readiness.is_catching_up,

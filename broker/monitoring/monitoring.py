@@ -157,6 +157,8 @@ class Monitoring:
             self._health = HttpServer(settings.health_listen, probes, partial(refuse_foreign_name, services.image))
             with naming_setting("health.listen", settings.health_listen):
                 await self._health.start()
+
+        self.diagnostics.ends.start()
         return self._http.address
 
     def _aim_commands(self, find_lines: Callable[[], list[str]]) -> list[str]:
@@ -166,6 +168,7 @@ class Monitoring:
     async def stop(self) -> None:
         """Stop measuring, and close the ports."""
         self._services.audit_log.flush()
+        await self.diagnostics.ends.stop()
         if self._totals.started is not None:
             self._tracer().stop_sampling()
         for server in (self._http, self._health):

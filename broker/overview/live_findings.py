@@ -16,7 +16,6 @@ from walrusmq.broker.placement.survey import Survey
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem, worst_first
-from walrusmq.findings.trends import worst_heading
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
 from walrusmq.runtime.work.tasks import end_task
 
@@ -81,15 +80,13 @@ class LiveFindings:
 
     def outlook(self, group: str) -> dict[str, object]:
         """Where a group's lag is heading, for the picture. Empty if that is unknown."""
-        trends = {
-            topic: trend for topic, trend in self._diagnosis.trends.get(group, {}).items() if self._access.sees(topic)
-        }
-        heading = worst_heading(trends.values(), is_stuck=group in self._diagnosis.stuck)
-        if heading is None or not self._of_applications:
+        outlook = self._diagnosis.outlooks.get(group)
+        if outlook is None or not (outlook.heading or outlook.trends) or not self._of_applications:
             return {}
 
-        sentences = [f"In {topic}, it is {trend.describe()}." for topic, trend in trends.items()]
-        return {"heading": heading, "trends": sentences}
+        trends = sorted(outlook.trends.items())
+        sentences = [f"In {topic}, it is {trend.describe()}." for topic, trend in trends if self._access.sees(topic)]
+        return {"heading": outlook.heading, "trends": sentences}
 
     async def check_applications(self, lags: Sequence[Lag]) -> None:
         """Begin to check the producers and groups, unless the last check is still under way."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.kafka_metrics import CONTENT_TYPE, KafkaMetrics
-from walrusmq.broker.activity.lag import LagWatch
+from walrusmq.broker.activity.lag import LagWatch, count_lags
 from walrusmq.broker.cluster.registration import command_address
 from walrusmq.broker.diagnosis.diagnosis import Diagnosis
 from walrusmq.broker.overview import FILES
@@ -34,6 +34,7 @@ from walrusmq.findings.finding import to_wire
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.clients import GroupOutlook
 from walrusmq.protocol.messages.describe_cluster import ReportedWarning
 from walrusmq.runtime.network.address import is_loopback
 from walrusmq.runtime.work.background import import_in_thread
@@ -113,6 +114,18 @@ class OverviewPages:
         activity = ClusterActivity(self._node, self._own, include_health=True, extra_timeout_ms=DOCTOR_EXTRA_TIMEOUT_MS)
         await activity.refresh()
         return activity, await self._lag.measure(activity)
+
+    async def find_outlook(self, user: Client, group: str) -> GroupOutlook:
+        """What the page and ``doctor`` would say of one group's lag, for ``walrusmq groups describe``."""
+        activity = await self._scrapes.outcome(GroupOutlook, self._poll_offsets)
+        lags = await self._node.slicer.run(count_lags(group, self._image, activity))
+        outlook = await Diagnosis(self._node, activity, user).of_group(group, lags)
+        return outlook.to_wire()
+
+    async def _poll_offsets(self) -> ClusterActivity:
+        activity = ClusterActivity(self._node, self._own, include_health=False)
+        await activity.refresh()
+        return activity
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """The file or the stream that is asked for."""

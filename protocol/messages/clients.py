@@ -140,6 +140,34 @@ class ReadRate:
 
 
 @struct
+class RestingPartition:
+    """A partition in which a record has waited at an unmoved offset."""
+
+    topic: str = field(String, "0+")
+    index: int = field(Int32, "0+")
+    is_stuck: bool = field(Bool, "0+")
+
+
+@struct
+class TopicTrend:
+    """A group's lag in a topic, and the rates at its two ends."""
+
+    topic: str = field(String, "0+")
+    records: int = field(Int64, "0+")
+    read_per_s: float = field(Float64, "0+")
+    written_per_s: float = field(Float64, "0+")
+
+
+@struct
+class GroupOutlook:
+    """Where a group's lag is heading: see ``findings/trends.py``."""
+
+    resting: list[RestingPartition] = field(Array(RestingPartition), "0+")
+    trends: list[TopicTrend] = field(Array(TopicTrend), "0+")
+    is_partial: bool = field(Bool, "0+")
+
+
+@struct
 class ClientReport:
     """The answer to a `ClientQuery`. Another page follows unless ``next_after`` is 0."""
 
@@ -156,3 +184,5 @@ class ClientReport:
     uncommitted: list[UncommittedTopic] = field(Array(UncommittedTopic), "0+", tag=0)
     load: NodeLoad = field(NodeLoad, "0+", tag=1)
     read_rates: list[ReadRate] = field(Array(ReadRate), "0+", tag=2)
+    unmoved_ms: int = field(Int64, "0+", tag=3, default=UNMOVED_MS)
+    """How long ago ``unmoved_since_ms`` was, for a reader whose clock differs."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 
-from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
+from walrusmq.protocol.messages.clients import ClientQuery, ClientReport, GroupOutlook
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 
@@ -43,6 +43,8 @@ class DescribeClusterRequest(Request["DescribeClusterResponse"]):
     """Have the answering node ask all nodes, and respond with the ``warnings`` that a client can't find itself."""
     examined_nodes: list[int] = field(Array(Int32), "0+", tag=FIRST_OWN_TAG + 41)
     """The nodes whose details the client has checked itself, so that the ``warnings`` needn't repeat them."""
+    outlook_of: str = field(String, "0+", tag=FIRST_OWN_TAG + 42)
+    """If it names a group, the response has that group's ``outlook``. Versions before 0.11 leave it empty."""
 
 
 @struct
@@ -236,3 +238,4 @@ class DescribeClusterResponse:
     is_diagnosed: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 40)
     """Whether the node has looked for ``warnings``. Versions before 0.7 can't."""
     warnings: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 41)
+    outlook: GroupOutlook = field(GroupOutlook, "0+", tag=FIRST_OWN_TAG + 42)

@@ -163,6 +163,7 @@ async def test_each_trouble_of_an_application_has_its_own_cause_and_command(tmp_
         for group, topic in {"stuck": "t", "silent": "t", "moved on": "new", "slow": "t"}.items():
             member = await stable_member(wire, group, session_timeout_ms=600_000, metadata=subscription(topic))
 
+        await node.monitoring.diagnostics.ends.sample()
         pause(70)
         identity = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
         assert await commit(wire, "slow", 2, **identity) == 0

@@ -5,7 +5,8 @@ A rule turns evidence into a `Finding`. Add it to the module that has its eviden
 - ``cluster``: the nodes, voters and replicas, as DescribeCluster describes them. See `cluster.RULES`.
 - ``placement``: the loss of a rack, and the topics that stay spread unevenly. Its rules are in the same list.
 - ``nodes``: each node's disk, clock and ports.
-- ``applications``: producers, groups and transactions. ``stuck_groups`` decides when a group is stuck.
+- ``applications``: producers, groups and transactions. ``stuck_groups`` decides when a group is stuck,
+  and ``trends`` where its lag is heading. Both go by ``arrivals``.
 - ``load``: nodes that can't keep up, and the clients that cause it.
 - What only a node can compute goes into ``broker/monitoring/own_findings.py``, and needs no new field in a message.
 

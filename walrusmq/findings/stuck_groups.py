@@ -1,6 +1,6 @@
 """Decides when a group is stuck: a record has waited for a minute, and its consumer isn't busy with other backlogs.
 
-Coordinators report the unmoved offsets. The page, ``doctor`` and ``groups describe`` each look up what waits there.
+Coordinators report the unmoved offsets. ``broker/diagnosis/backlogs.py`` finds out what has waited there.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from walrusmq.protocol.messages.clients import ClientReport, UnmovedOffsets
 
 
 class Suspect(NamedTuple):
-    """An offset that a group's members haven't moved since ``since_ms``. That is normal if no record waits there."""
+    """An offset that a group's members haven't moved for ``unmoved_ms``. That is normal if no record waits there."""
 
     reported: UnmovedOffsets
     where: TopicPartition
     offset: int
-    since_ms: int
+    unmoved_ms: int
     is_member_moving: bool = False
     """Many clients work off all that they have fetched from one partition, while the others rest."""
 
@@ -28,27 +28,18 @@ class Suspect(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """The readable records from a suspect's offset on."""
+    """Readable records that have waited at a suspect's offset for as long as it hasn't moved."""
 
     suspect: Suspect
-    first_ms: int
-    """The first was written at this time, or earlier."""
-    last_ms: int = 0
-    """The last was written at this time, or later."""
+    is_growing: bool
+    """Whether more have arrived meanwhile."""
     is_behind_elsewhere: bool = False
-    """Whether the group is also behind where it moves. If it keeps up there, it has paused this partition, or hangs."""
+    """Whether the group may be behind where it moves. If it keeps up there, it has paused this partition, or hangs."""
 
     @property
     def is_stuck(self) -> bool:
-        return self.first_ms < self.suspect.since_ms and not self.is_waiting
-
-    @property
-    def is_waiting(self) -> bool:
-        return self.first_ms < self.suspect.since_ms and self.suspect.is_member_moving and self.is_behind_elsewhere
-
-    @property
-    def is_growing(self) -> bool:
-        return self.last_ms >= self.suspect.since_ms
+        """Otherwise the records only wait for their turn."""
+        return not (self.suspect.is_member_moving and self.is_behind_elsewhere)
 
 
 class StuckGroup(NamedTuple):
@@ -69,7 +60,7 @@ def list_suspects(reports: Iterable[ClientReport]) -> Iterator[Suspect]:
             waiting = set(unmoved.waiting)
             for index, offset in zip(unmoved.indexes, unmoved.offsets, strict=True):
                 where = TopicPartition(unmoved.topic, index)
-                yield Suspect(unmoved, where, offset, report.unmoved_since_ms, is_member_moving=index in waiting)
+                yield Suspect(unmoved, where, offset, report.unmoved_ms, is_member_moving=index in waiting)
 
 
 def find_stuck_groups(backlogs: Iterable[Backlog]) -> Iterator[StuckGroup]:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.findings.arrivals import SPANS_S
 from walrusmq.findings.wording import roughly
-from walrusmq.protocol.messages.clients import ClientReport
+from walrusmq.protocol.messages.clients import ClientReport, GroupOutlook, RestingPartition, TopicTrend
 
-WRITES_S = 30
-"""The rate of writes counts the records whose timestamps are at most this old."""
 TOLERANCE = 0.05
 """Rates that differ by no more than this share count as equal."""
+MIN_SPANS = 4
+"""Arrivals must be known for this many of `SPANS_S`: half a minute."""
+EVEN_SHARE = 0.75
+"""Arrivals are even if their lowest rate is more than this share of the highest."""
 
 
 class Heading(StrEnum):
@@ -53,11 +58,59 @@ class Trend(NamedTuple):
         return f"{'only keeping pace' if self.heading is Heading.STEADY else 'falling behind'}: {rates}"
 
 
-def worst_heading(trends: Iterable[Trend], *, is_stuck: bool) -> Heading | None:
-    """The heading of a whole group."""
-    if is_stuck:
-        return Heading.STUCK
-    return max((trend.heading for trend in trends), key=list(Heading).index, default=None)
+def find_trend(records: int, read_per_s: float, written_per_s: Sequence[float]) -> Trend | None:
+    """The trend, if the arrivals in all spans agree on it. They don't after a change of pace, or between bursts.
+
+    ``written_per_s`` has a rate for each of `SPANS_S` that is known. If the longest aren't, a burst may lie just beyond
+    the others, so only even arrivals count.
+    """
+    rates = sorted(written_per_s)
+    if len(rates) < MIN_SPANS or (len(rates) < len(SPANS_S) and rates[0] <= EVEN_SHARE * rates[-1]):
+        return None
+
+    if Trend(records, read_per_s, rates[0]).heading is not Trend(records, read_per_s, rates[-1]).heading:
+        return None
+    return Trend(records, read_per_s, rates[len(rates) // 2])
+
+
+@dataclass(slots=True)
+class Outlook:
+    """What is known of a group's course. It is empty unless the group runs and is behind."""
+
+    stuck: set[TopicPartition] = field(default_factory=set)
+    waiting: set[TopicPartition] = field(default_factory=set)
+    """The partitions that rest while their consumer works on others."""
+    trends: dict[str, Trend] = field(default_factory=dict)
+    is_partial: bool = False
+    """Whether it may also be behind in a topic that has no trend."""
+
+    @property
+    def heading(self) -> Heading | None:
+        """The worst of all its topics, if that is known."""
+        if self.stuck:
+            return Heading.STUCK
+
+        worst = max((trend.heading for trend in self.trends.values()), key=list(Heading).index, default=None)
+        return None if self.is_partial and worst is not Heading.FALLING_BEHIND else worst
+
+    def to_wire(self) -> GroupOutlook:
+        """Encode it for ``groups describe``."""
+        resting = [
+            RestingPartition(topic=where.topic, index=where.partition, is_stuck=where in self.stuck)
+            for where in sorted(self.stuck | self.waiting)
+        ]
+        trends = [TopicTrend(topic=topic, **trend._asdict()) for topic, trend in self.trends.items()]
+        return GroupOutlook(resting=resting, trends=trends, is_partial=self.is_partial)
+
+    @classmethod
+    def from_wire(cls, sent: GroupOutlook) -> Outlook:
+        """Decode what a node has sent."""
+        return cls(
+            stuck={TopicPartition(each.topic, each.index) for each in sent.resting if each.is_stuck},
+            waiting={TopicPartition(each.topic, each.index) for each in sent.resting if not each.is_stuck},
+            trends={each.topic: Trend(each.records, each.read_per_s, each.written_per_s) for each in sent.trends},
+            is_partial=sent.is_partial,
+        )
 
 
 def read_rates(reports: Iterable[ClientReport]) -> dict[tuple[str, str], float]:

@@ -160,6 +160,7 @@ async def test_doctor_names_a_group_only_if_its_members_do_not_move_while_its_la
         offset = 2 if case == "caught up" else int(case == "only a marker")
         member = {} if case == "just started" else await join()
         assert await commit(wire, "g", offset, **member) == 0
+        await node.monitoring.diagnostics.ends.sample()
         pause(70)
         member = member or await join()
         assert await commit(wire, "g", offset + (case == "moving"), **member) == 0

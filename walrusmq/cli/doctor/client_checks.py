@@ -47,7 +47,7 @@ async def _stuck_groups(admin: Admin, reports: list[ClientReport]) -> list[Stuck
 
 
 async def _find_growing_backlogs(admin: Admin, report: ClientReport) -> list[Backlog]:
-    """The backlogs with records from before and after the time in the report."""
+    """The backlogs with records from before and after the time in the report. These nodes know only timestamps."""
     room = asyncio.Semaphore(TOPICS_AT_ONCE)
 
     async def ends_back_then(topic: str) -> dict[TopicPartition, int]:
@@ -71,7 +71,7 @@ async def _find_growing_backlogs(admin: Admin, report: ClientReport) -> list[Bac
         suspects = list(of_group)
         counts = await admin.count_records({each.where: (each.offset, ends[each.where]) for each in suspects})
         backlogs += [
-            Backlog(suspect, first_ms=suspect.since_ms - 1, last_ms=suspect.since_ms)
+            Backlog(suspect, is_growing=True)
             for suspect in suspects
             if counts[suspect.where]  # markers alone are no lag
         ]

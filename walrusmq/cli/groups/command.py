@@ -24,7 +24,7 @@ from walrusmq.cli.groups.lags import (
     offsets_of_groups,
     topics_of,
 )
-from walrusmq.cli.groups.outlook import Outlook
+from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_outlook
 from walrusmq.cli.groups.reset import offsets_of, reset
 from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
 from walrusmq.cli.groups.skip import skip
@@ -33,6 +33,7 @@ from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, s
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
+from walrusmq.findings.trends import Outlook
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 
@@ -144,9 +145,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         ages = await lag_seconds(admin, lag.next_offsets, lag.lags)
 
         rebalances = await admin.list_rebalances(name)
-        outlook = Outlook(name)
-        if running:
-            await outlook.find(admin, lag, ages)
+        outlook = await find_outlook(admin, name) if running and lag.total else Outlook()
 
     listed = sorted({*offsets, *readers, *lag.lags})
     partitions = [
@@ -174,7 +173,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         "lag_seconds": None if lag.total is None else oldest(ages, lag.counted),
         "unknown_partitions": lag.unknown_partitions,
         "dropped_topics": lag.dropped_topics,
-        **outlook.as_json(),
+        **outlook_as_json(outlook),
         "partitions": partitions,
         "rebalances": rebalances_as_json(rebalances),
     }
@@ -194,7 +193,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
 
     explain_lag(name, lag, offsets)
-    outlook.show()
+    show_outlook(name, outlook)
     show_rebalances(rebalances)
 
 
