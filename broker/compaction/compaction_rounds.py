@@ -181,9 +181,8 @@ class CompactionRounds:
         has_expired = now_ms >= cleaned.expiry_ms and not limit.is_store_behind
         is_due = has_expired or (plan.dirty and plan.dirty_ratio > rules.min_dirty_ratio)
         if not is_due and plan.dirty and rules.max_lag_ms != FOREVER:
-            oldest = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
-            first_ms = await self._read(partition, plan.dirty[:1], oldest)
-            is_due = not is_dated(first_ms, now_ms) or first_ms <= now_ms - rules.max_lag_ms  # in doubt, it is overdue
+            judging = partial(_is_any_overdue, self._store.files, folder, plan.dirty, now_ms, rules.max_lag_ms)
+            is_due = await self._read(partition, plan.dirty, judging)
         if not is_due:
             return None
 
@@ -501,6 +500,14 @@ class CompactionRounds:
     async def _is_lost(self, partition: Partition, segment: SealedSegment) -> bool:
         size_of = partial(self._store.files.size_of, partition.log.folder.log_of(segment))
         return bool(segment.size_bytes) and self._store.holds_alone(segment) and not await self._background.run(size_of)
+
+
+def _is_any_overdue(
+    files: Files, folder: PartitionFolder, dirty: Sequence[SealedSegment], now_ms: int, max_lag_ms: int
+) -> bool:
+    """Judge each segment by its first batch, as Kafka does. In doubt, it is overdue. Raises OSError, CorruptLog."""
+    times_ms = (first_timestamp(files, folder, segment) for segment in dirty)
+    return any(not is_dated(time_ms, now_ms) or time_ms <= now_ms - max_lag_ms for time_ms in times_ms)
 
 
 def _date_segments(

@@ -313,6 +313,18 @@ async def test_min_lag_protects_new_records_and_max_lag_overrides_the_dirty_rati
         assert await contents(wire) == [(1, "k", "1"), (2, "k", "young")]
 
 
+async def test_max_lag_goes_by_the_oldest_of_all_dirty_segments(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS + 100_000)
+    async with a_node(tmp_path, clock=clock, log_cleaner_min_cleanable_ratio=1) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact", max_compaction_lag_ms="100000")
+        for value, timestamp in (("young", clock.ms), ("replayed", RECORDS_MS)):
+            await put_keyed(wire, ("k", value), timestamp=timestamp)
+            await seal(node)
+
+        await run_periodic_check(node)
+        assert node.metrics.compactions == 1
+
+
 @pytest.mark.parametrize(("ratio", "is_compacted"), [("0.4", True), ("0.6", False)])
 async def test_a_log_is_compacted_once_it_exceeds_the_dirty_ratio(
     tmp_path: Path, ratio: str, is_compacted: bool
