@@ -58,11 +58,12 @@ def response_or_close(
     """The response, or CLOSE_CONNECTION if it would stall the client.
 
     A librdkafka 2.16 consumer doesn't retry after NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE, and reads nothing until
-    the next rebalance. It does retry after a lost connection. ``require_stable`` is used to distinguish librdkafka's
-    consumer from its admin client.
+    the next rebalance. It does retry after a lost connection. Unlike its admin client, a consumer has used its
+    connection as a group's member, or sets ``require_stable``, which it does only with ``read_committed``.
     """
     error_code = response.groups[0].error_code if response.groups else response.error_code
-    if error_code in COORDINATOR_IS_ELSEWHERE and request.require_stable and context.connection.is_librdkafka:
+    is_consumer = request.require_stable or bool(context.connection.activity.groups)
+    if error_code in COORDINATOR_IS_ELSEWHERE and is_consumer and context.connection.is_librdkafka:
         return CLOSE_CONNECTION
     return response
 

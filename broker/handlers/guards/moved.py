@@ -65,8 +65,7 @@ def _serve_member(rule: OfMember, handler: Function, request: Any, context: Cont
     if rule is not OfMember.COMMIT:
         return when_ready(handler(request, context), partial(_note_answer, request.group_id, context))
 
-    # A consumer without a membership sends no heartbeats. Only a refused commit tells it of its new coordinator.
-    if request.generation_id_or_member_epoch < 0 or request.is_live:
+    if request.is_live:  # only our own tools send that, and they retry
         return handler(request, context)
 
     commit = _Commit(ONE_GROUP, handler, request, context)
@@ -224,8 +223,9 @@ class _LibrdkafkaOffsets(_Question):
 
 
 class _Commit(_Question):
-    """A member's commit.
+    """A commit. Admin clients send theirs without a membership, and never look for the new coordinator.
 
+    A consumer without a membership can't be told from them, and pays for one more hop until it reconnects.
     After NOT_COORDINATOR, the client commits at the new coordinator. Older commits that are still queued on this
     connection could overwrite those offsets, so they are refused too.
     """

@@ -31,7 +31,7 @@ Forward = Callable[[Any, Context], Awaitable[Any]]
 def is_refused(request: Any, response: Outcome) -> Steps[bool]:
     """Whether any part of a response has an error that a move can cause."""
     if isinstance(response, Unanswered | Deferred):  # `offset_fetch.response_or_close` refuses by closing
-        return response is CLOSE_CONNECTION and getattr(request, "require_stable", False)
+        return response is CLOSE_CONNECTION and hasattr(request, "require_stable")
     return (yield from _has_moved_part(response, error_fields_of(schema_of(type(response)))))
 
 

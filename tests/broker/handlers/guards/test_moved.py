@@ -10,7 +10,7 @@ from support.nodes.embedded import Wire
 from support.nodes.embedded_clusters import put
 from support.nodes.moving_groups import move, moving_groups
 from support.waiting import PATIENCE_S, until
-from support.wire.group_members import commit, committed, fetch_error, stable_member
+from support.wire.group_members import COMMIT_VERSION, commit, commit_request, committed, fetch_error, stable_member
 
 from walrusmq import Acl, Consumer
 from walrusmq.broker.coordination import shards
@@ -156,7 +156,6 @@ async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
         named = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
         for offset in (5, 7):
             await move(nodes, 2)
-            assert await commit(wire, "d", offset) == ErrorCode.NOT_COORDINATOR, "that is no member"
             assert await commit(wire, "b", offset, **named) == 0
             assert await member.heartbeat(wire) == ErrorCode.NOT_COORDINATOR
             assert await commit(wire, "b", offset + 1, **named) == ErrorCode.NOT_COORDINATOR
@@ -175,6 +174,37 @@ async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
         leave = LeaveGroupRequest(group_id="b", members=[MemberIdentity(member_id=member.member_id)])
         assert (await wire.ask(leave, 5)).error_code == 0
         assert not (await admin.describe_group("b")).members
+
+
+async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_refused(tmp_path: Path) -> None:
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        await move(nodes, 2)
+        requests = [commit_request("b", offset) for offset in range(2, 30)]
+        for request in requests:
+            wire.send(request, COMMIT_VERSION)
+        answers = [await wire.receive(request, COMMIT_VERSION) for request in requests]
+        assert {answer.topics[0].partitions[0].error_code for answer in answers} == {0}
+        assert await committed(wire, "b") == (29, "")
+
+        # After a refusal, the client commits at the new coordinator. What it has queued here must not follow.
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            assert await commit(wire, "b", 30) == ErrorCode.NOT_COORDINATOR
+        assert await commit(wire, "b", 31) == ErrorCode.NOT_COORDINATOR
+        assert await committed(wire, "b") == (29, "")
+
+
+async def test_a_librdkafka_member_that_reads_uncommitted_gets_its_offsets_or_is_disconnected(tmp_path: Path) -> None:
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        await introduce(wire, "librdkafka")
+        await stable_member(wire, "b", session_timeout_ms=600_000)
+        await move(nodes, 2)
+        assert await committed(wire, "b") == (1, "")
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            wire.send(OffsetFetchRequest(group_id="b"), 7)
+            assert await wire.is_closed_by_peer()
 
 
 async def test_a_request_follows_one_more_move_but_not_two(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
