@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.commands import MarkBalanced
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.node_parts import BalanceProgress
 from walrusmq.broker.placement.disks import Disks
-from walrusmq.broker.placement.newcomers import Newcomers
+from walrusmq.broker.placement.newcomers import Newcomers, Returners
 from walrusmq.protocol.errors import (
     KafkaError,
     NotLeaderOrFollower,
@@ -74,6 +74,8 @@ class Rebalancing:
 
         self._waiting_nodes: frozenset[int] = frozenset()
         """The new nodes that get no coordinators yet."""
+        self._returned_nodes: frozenset[int] = frozenset()
+        """The nodes that don't get theirs back yet."""
 
         self._progress = BalanceProgress()
         self._nodes: object = None
@@ -96,10 +98,11 @@ class Rebalancing:
     def start(self) -> None:
         """Start the periodic check."""
         now_s = asyncio.get_running_loop().time()
-        newcomers = Newcomers(founded_s=now_s - self._find_own_age_s())
+        founded_s = now_s - self._find_own_age_s()
+        newcomers = Newcomers(founded_s)
         newcomers.update(self._image, now_s)
 
-        check = partial(self._check, newcomers)
+        check = partial(self._check, newcomers, Returners(founded_s))
         self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, check, "the balance check")
 
     def _find_own_age_s(self) -> float:
@@ -111,8 +114,11 @@ class Rebalancing:
             return 0.0
         return max(0.0, (self._parts.clock.now_ms() - written_ms) / 1000)
 
-    async def _check(self, newcomers: Newcomers) -> None:
-        waiting = newcomers.update(self._image, asyncio.get_running_loop().time())
+    async def _check(self, newcomers: Newcomers, returners: Returners) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self._returned_nodes = returners.update(self._image, now_s)
+
+        waiting = newcomers.update(self._image, now_s)
         if self._is_in_charge and self._settings.auto_leader_rebalance_enable:
             for node_id in sorted(waiting - self._waiting_nodes):
                 logger.info("node %d gets coordinators in a few minutes, when running clients know it", node_id)
@@ -155,9 +161,10 @@ class Rebalancing:
             self._balance = Balance()
 
         self._balance.hold_back(self._waiting_nodes)
+        self._balance.delay_returns(self._returned_nodes)
         plan = await self._plan(self._balance)
         self._metrics.partitions_to_move = len(plan.moves) + plan.later_moves
-        self._note_progress(plan)
+        self._note_progress(plan, is_waiting=bool(self._waiting_nodes) or self._balance.has_delayed_returns)
         if plan.done_since_index:
             await self._mark_balanced(plan.done_since_index)
         if plan.replica_moves:
@@ -176,14 +183,14 @@ class Rebalancing:
         elif self._retry_at_s == math.inf:
             self._backoff.reset()
 
-    def _note_progress(self, plan: Plan) -> None:
+    def _note_progress(self, plan: Plan, *, is_waiting: bool) -> None:
         """A move that succeeds resets the counts too. One that keeps failing doesn't."""
         progress = self._progress
         progress.planned_bytes = plan.later_bytes
 
         nodes = self._list_node_states()
         is_calm = nodes == self._nodes and not (plan.has_data_moved or plan.replica_moves or self._replica_moves)
-        is_calm &= not self._waiting_nodes
+        is_calm &= not is_waiting
         is_idle = is_calm and self._image.led_counts == self._led_counts
         self._nodes = nodes
         self._led_counts = self._image.led_counts.copy()

@@ -97,6 +97,9 @@ class Balance:
         self._refused: set[int] = set()
         """The nodes that have refused a segment."""
         self._newcomers: frozenset[int] = frozenset()
+        self._returners: frozenset[int] = frozenset()
+        self.has_delayed_returns = False
+        """Whether the last plan has left out a coordinator's return, because clients may not know its node yet."""
         self._kept_leaders: set[PartitionKey] = set()
         """The partitions that won't change their leader for now."""
 
@@ -161,6 +164,12 @@ class Balance:
             self._has_new_layout = True
             self.start_over()
         self._newcomers = newcomers
+
+    def delay_returns(self, returners: frozenset[int]) -> None:
+        """Don't give these nodes their coordinators back yet. Unlike with new nodes, no assignment waits for them."""
+        if returners != self._returners:
+            self._balanced_index = None
+        self._returners = returners
 
     def record_refusal(self, node_id: int) -> None:
         """Record that a node refused a segment. It gets no more until `start_over`, or until the nodes change."""
@@ -227,14 +236,19 @@ class Balance:
     def _returns(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
         """The moves back to each partition's preferred leader, which may come back in sync at any time."""
         moves: list[Move] = []
+        self.has_delayed_returns = False
         for topic in list(image.topics.values()):
             yield
             if pool_of(topic, settings) == ROTATING:
                 continue
 
+            unknown = self._returners if topic.name in LISTED_TOPICS else ()
             for index, partition in enumerate(topic.partitions):
                 preferred = partition.assigned[0]
-                if preferred not in self._refused and can_lead_again(image, partition):
+                can_return = preferred not in self._refused and can_lead_again(image, partition)
+                if can_return and preferred in unknown:
+                    self.has_delayed_returns = True
+                elif can_return:
                     moves.append(Move(topic.id, index, preferred))
                 if len(moves) == MOVES_AT_ONCE:
                     return moves

@@ -31,8 +31,33 @@ class Newcomers:
         if image.topics_by_name.keys().isdisjoint(LISTED_TOPICS):
             return frozenset()
 
-        since_s = max(self._founded_s + UNKNOWN_FOR_S, now_s - UNKNOWN_FOR_S)
+        since_s = _unknown_since_s(self._founded_s, now_s)
         return frozenset(node_id for node_id, first_s in self._seen_s.items() if first_s > since_s)
+
+
+class Returners:
+    """Clients forget a node that is down, so it must wait again before it gets its coordinators back.
+
+    A starting node can't tell when the others have returned, so it counts from its own start for all of them.
+    """
+
+    def __init__(self, founded_s: float) -> None:
+        self._founded_s = founded_s
+        self._seen_s: dict[tuple[int, int], float] = {}
+        """When each node's present incarnation was first seen."""
+
+    def update(self, image: ClusterImage, now_s: float) -> frozenset[int]:
+        """Look at the nodes, and return those that must still wait. Nobody waits who returns to a young cluster."""
+        runs = [(node.id, node.incarnation) for node in image.live_nodes]
+        self._seen_s = {run: self._seen_s.get(run, now_s) for run in runs}
+
+        since_s = _unknown_since_s(self._founded_s, now_s)
+        return frozenset(node_id for (node_id, _), first_s in self._seen_s.items() if first_s > since_s)
+
+
+def _unknown_since_s(founded_s: float, now_s: float) -> float:
+    """Clients may not know the nodes that have appeared after this time."""
+    return max(founded_s + UNKNOWN_FOR_S, now_s - UNKNOWN_FOR_S)
 
 
 def _established(image: ClusterImage) -> set[int]:
