@@ -336,7 +336,7 @@ class Processing(Blocking[AnyConsumer]):
         super()._close(finish_and_close)
 
     def stop_processing(self) -> None:
-        """Make ``process`` return once its handlers have finished. Any thread, or a signal handler, may call this."""
+        """End ``process`` or a loop once its current work is done. Any thread, or a signal handler, may call this."""
 
         async def stop() -> None:
             self._client.stop_processing()
@@ -344,7 +344,7 @@ class Processing(Blocking[AnyConsumer]):
         try:
             self._run(stop())
         except client.Closed:  # a signal may come before the consumer starts, or after it closes
-            self._client._calls.is_stop_due = True
+            self._client._calls.stop_later()
 
 
 @described_like(client.Consumer)
@@ -489,7 +489,8 @@ class ShareConsumer(Processing[AsyncShareConsumer], Generic[K, V]):
     assignment = passing_on(AsyncShareConsumer.assignment)
 
     def __iter__(self) -> Iterator[ShareRecord[K, V]]:
-        return iter(self.getone, None)
+        is_stopped = self._client._calls.loops.watch()
+        return iter(lambda: self._run(self._client._read_one(is_stopped)), None)
 
     def batches(
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 from walrusmq.client.errors import ClientError, SchemaUnavailable, WrongHandler
@@ -65,8 +65,51 @@ def _is_refusal_at_exit(error: BaseException) -> bool:
 
 
 def described(error: BaseException) -> str:
-    """A handler's error as a short text."""
-    text = f"{type(error).__name__}: {error}"
+    """A handler's error as a short text. An exception group stands for the errors in it."""
+    return _shortened("; ".join(dict.fromkeys(map(_text_of, _members_of(error)))))
+
+
+def described_with_cause(error: BaseException, cause: BaseException) -> str:
+    """An error as a short text, together with one that it wraps."""
+    text = _shortened(_text_of(error))
+    return text if cause is error else f"{text}, from {described(cause)}"
+
+
+def find_cause(error: BaseException, types: tuple[type[Exception], ...]) -> BaseException | None:
+    """The error itself if it has one of these types, or else such an error among its causes and group members.
+
+    Only ``raise ... from`` names a cause. An error that merely happened in an ``except`` clause has none.
+    """
+    pending = [error]
+    seen = set()  # causes may form a cycle
+    while pending:
+        error = pending.pop()
+        if isinstance(error, types):
+            return error
+        if id(error) in seen:
+            continue
+
+        seen.add(id(error))
+        if error.__cause__ is not None:
+            pending.append(error.__cause__)
+        if isinstance(error, BaseExceptionGroup):
+            pending += error.exceptions
+    return None
+
+
+def _members_of(error: BaseException) -> Iterator[BaseException]:
+    if isinstance(error, BaseExceptionGroup):
+        for member in error.exceptions:
+            yield from _members_of(member)
+    else:
+        yield error
+
+
+def _text_of(error: BaseException) -> str:
+    return f"{type(error).__name__}: {error}"
+
+
+def _shortened(text: str) -> str:
     if len(text) > MAX_ERROR_CHARACTERS:
         text = f"{text[:MAX_ERROR_CHARACTERS]}... ({len(text)} characters)"
     return text.encode(errors="backslashreplace").decode()

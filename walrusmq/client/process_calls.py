@@ -17,6 +17,7 @@ from typing import Protocol
 
 from walrusmq.client.errors import Unreadable
 from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
+from walrusmq.client.loop_stops import LoopStops
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import is_frozen
 from walrusmq.runtime.timing.clock import perf_counter
@@ -261,7 +262,8 @@ class ProcessCalls:
         self.has_threads = False
         """Whether this is the inside of a blocking consumer."""
         self.is_stop_due = False
-        """Whether `stop` came before ``process``."""
+        """Whether `stop` came before ``process``. A loop that it has ended may only have prepared that call."""
+        self.loops = LoopStops()
         self.is_abandoned = False
         """Whether Ctrl-C has ended the wait for the handlers."""
 
@@ -277,6 +279,7 @@ class ProcessCalls:
         self.is_abandoned = False
         if self.is_stop_due:
             self.is_stop_due = False
+            self.loops.is_due = False
             call.stop()
 
         try:
@@ -285,10 +288,19 @@ class ProcessCalls:
             self.running.pop(call).set()
 
     def stop(self) -> None:
-        """Stop the running calls, or else the next one."""
-        self.is_stop_due = not self.running
+        """Stop the running calls and loops, or else the next ones. The caller must wake the loops."""
+        self.stop_later()
+        if self.running:
+            self.is_stop_due = False
+            self.loops.is_due = False
+
         for call in self.running:
             call.stop()
+
+    def stop_later(self) -> None:
+        """Stop the next call and the next loop. This needs no event loop."""
+        self.is_stop_due = True
+        self.loops.add()
 
     def cut_short(self) -> None:
         """Tell the calls that the consumer is closing."""
@@ -300,7 +312,7 @@ class ProcessCalls:
         if self.is_calling or self.is_abandoned:
             return
 
-        self.stop()
+        self.is_stop_due = not self.running
         for call in self.running:
             call.stop_to_close()
 

@@ -108,3 +108,11 @@ def encode_headers(headers: HeadersLike | None) -> Headers:
             raise TypeError(f"a header name must be a string, not {type(name).__name__}")
         encoded.append((name, as_bytes(value)))
     return tuple(encoded)
+
+
+def payload_bytes(record: Record) -> int:
+    """The size of a record's key, value and headers, before they are deserialized."""
+    size_bytes = len(record.key or b"") + len(record.value or b"")
+    for name, value in record.headers:
+        size_bytes += len(name) + len(value or b"")
+    return size_bytes

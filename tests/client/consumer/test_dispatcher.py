@@ -187,8 +187,21 @@ async def test_a_long_stop_names_its_handler_and_its_timeout(caplog):
 
 
 def caused_by(cause):
-    error = ValueError()
+    error = ValueError("down")
     error.__cause__ = cause
+    return error
+
+
+def in_a_cycle():
+    error = caused_by(ValueError())
+    error.__cause__.__cause__ = error
+    return error
+
+
+def during(context):
+    """As after ``raise ... from None``, or a plain ``raise`` in an ``except`` clause."""
+    error = ValueError("down")
+    error.__context__ = context
     return error
 
 
@@ -199,7 +212,10 @@ def caused_by(cause):
         (ExceptionGroup("down", [KeyError(), ExceptionGroup("inner", [ConnectionError()])]), True),
         (OSError(), False),
         (ExceptionGroup("tasks", [KeyError()]), False),
-        (caused_by(ConnectionError()), False),
+        (caused_by(KeyError()), False),
+        (caused_by(caused_by(ConnectionError())), True),
+        (in_a_cycle(), False),
+        (during(ConnectionError()), False),
     ],
 )
 @in_client_time

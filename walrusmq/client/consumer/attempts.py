@@ -13,8 +13,14 @@ from typing import Any
 from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Job
-from walrusmq.client.errors import Unreadable
-from walrusmq.client.handlers import described, is_own_cancellation, is_records_fault, require_awaitable
+from walrusmq.client.handlers import (
+    described,
+    described_with_cause,
+    find_cause,
+    is_own_cancellation,
+    is_records_fault,
+    require_awaitable,
+)
 from walrusmq.client.process_calls import ProcessCall
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
@@ -92,17 +98,9 @@ class Attempts:
     def _call(self, record: Record) -> Awaitable[object]:
         return require_awaitable(self.handle(self.deserializers.of_one(record)))
 
-    def _is_outage(self, error: BaseException | None) -> bool:
-        """Also look into the errors of a deserializer and of a task group."""
-        if isinstance(error, self.outage_errors):
-            return True
-        if isinstance(error, BaseExceptionGroup):
-            return any(map(self._is_outage, error.exceptions))
-        return isinstance(error, Unreadable) and self._is_outage(error.__cause__)
-
     async def _handle_failure(self, job: Job, error: BaseException, call: ProcessCall) -> Outcome:
-        if self._is_outage(error):
-            self.outage = described(error)
+        if (cause := find_cause(error, self.outage_errors)) is not None:
+            self.outage = described_with_cause(error, cause)
             return Outcome.OUTAGE
 
         job.failures += 1
@@ -128,6 +126,8 @@ class Attempts:
             return Outcome.FAILED
 
         assert self.dead_letters is not None
+        log.warning("giving up %s", job, exc_info=error)
+
         text = described(error)
         await self.dead_letters.send(job.record, text)
         log.error("handling %s failed, and the record was sent to %s: %r", job, self.dead_letters.topic, text)

@@ -335,7 +335,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return set(self._require_reader().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._watch_loop(self._present_each(self._begin_read().each()))
+        return self._watch_loop(self._present_each(self._begin_read().each(self._calls.loops.watch())))
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
@@ -343,7 +343,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     async def _until(self, until: str) -> AsyncIterator[Record]:
         _check_until(until)
+        stops = self._calls.loops
         async for record in self._begin_read().each_until_end():
+            if stops.is_due:
+                stops.warn_of_ignoring('read(until="end")')
             yield record
 
     def _watch_loop(self, iterator: T, holder: Holder | None = None) -> T:
@@ -366,6 +369,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         of all partitions, as for a bulk insert. It then ends that long after its first record, at ``max_records``
         (100,000), or before its keys, values and headers exceed ``max_bytes`` (16 MiB). A larger record comes alone.
 
+        `stop_processing` ends the loop after its current batch.
+
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
         ...     async for records in consumer.batches():
         ...         print(len(records))
@@ -383,13 +388,18 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     async def _gather(self, limits: BatchLimits) -> AsyncIterator[list[Record[K, V]]]:
         gatherer = Gatherer(self._begin_read(), limits, None if self._is_plain else self._deserializers)
-        while True:
+        is_stopped = self._calls.loops.watch()
+        while records := await gatherer.next_batch(is_stopped):
+            yield records
             self._begin_read()
-            yield await gatherer.next_batch()
 
     async def _batches(self, max_records: int | None) -> AsyncIterator[list[Record[K, V]]]:
+        is_stopped = self._calls.loops.watch()
         while True:
-            position = await self._begin_read().poll()
+            position = await self._begin_read().poll(is_stopped=is_stopped)
+            if position is None and is_stopped():
+                return
+
             if position is not None and (records := position.hand_out(max_records)):
                 if presented := self._present_records(records):
                     yield presented
@@ -399,6 +409,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
+            self._calls.loops.warn_of_ignoring("getone()")
             position = await self._begin_read().poll()
             if position is not None and (records := position.hand_out(1)):
                 if presented := self._present_records(records):
@@ -411,6 +422,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
         if max_records is not None:
             check_positive(max_records=max_records)
+        self._calls.loops.warn_of_ignoring("getmany()")
+
         reader = self._begin_read()
         deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
         while await reader.has_records_by(deadline):
@@ -460,6 +473,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
         ``outage_errors`` names the exceptions that are no record's fault, such as your database's connection error.
         They use up no retry, and make no dead letter. The consumer logs the outage, and backs off until it ends.
+        An error that was raised ``from`` one of them counts too, and so does an exception group that holds one.
 
         This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, whose records
         then come again. In both cases, the handlers get up to ``stop_timeout_ms`` to end.
@@ -511,6 +525,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         If `process` isn't running, its next call returns at once. Use it for SIGTERM:
         ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
 
+        A loop over the consumer or its `batches` also ends, after its current record or batch, which then counts as
+        handled. If neither `process` nor such a loop is running, whichever begins next ends at once. `read`, `getone`
+        and `getmany` go on, with a warning: a `read` that ends early would look like a complete one.
+
         >>> async def greet_once(record):
         ...     print("hello,", record.value)
         ...     consumer.stop_processing()
@@ -520,6 +538,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """
         self._cluster.check_caller()
         self._calls.stop()
+        if self._reader is not None:
+            self._reader.wake_loops()
 
     def seek(self, where: TopicPartition, offset: int) -> None:
         """Move to an offset in one partition. To skip only an `Unreadable` record, pass its offset plus one.

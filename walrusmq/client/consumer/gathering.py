@@ -14,9 +14,9 @@ from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import Unreadable, check_positive
-from walrusmq.client.handlers import wait_at_most
+from walrusmq.client.loop_stops import IsStopped
 from walrusmq.client.network.client_clock import TURN_S, client_clock
-from walrusmq.client.records import Record
+from walrusmq.client.records import Record, payload_bytes
 from walrusmq.runtime.timing.clock import perf_counter
 
 DEFAULT_MAX_RECORDS = 100_000
@@ -74,11 +74,14 @@ class Gatherer:
         self._first: list[Position] = []
         """The partitions that the next batch begins with."""
 
-    async def next_batch(self) -> list[Record[Any, Any]]:
-        """Mark the caller's last records as handled, and wait for a batch. Raises a ClientError."""
+    async def next_batch(self, is_stopped: IsStopped) -> list[Record[Any, Any]]:
+        """Mark the caller's last records as handled, and wait for a batch. Empty after a stop. Raises a ClientError."""
         self._reader.begin_read()
         while True:
-            await self._gather()
+            await self._gather(is_stopped)
+            if is_stopped():
+                return []
+
             first = next(iter(self._parts.values())).first
             if records := self._hand_out():
                 return records
@@ -86,12 +89,14 @@ class Gatherer:
             assert self._deserializers is not None, "only a missing schema leaves a batch empty"
             await self._deserializers.try_to_load(first)
 
-    async def _gather(self) -> None:
+    async def _gather(self, is_stopped: IsStopped) -> None:
         await client_clock().catch_up()
         while True:
             self._reader.begin_read()
             if self._fetcher.failure is not None:
                 raise self._fetcher.failure
+            if is_stopped():
+                return
 
             self._drop_outdated()
             has_counted_all = self._count_arrivals()
@@ -105,7 +110,14 @@ class Gatherer:
             elif now >= self._due_at:
                 return
             else:
-                await wait_at_most(min(self._due_at - now, SIGN_OF_LIFE_S), self._fetcher.change)
+                await self._wait_for_change(min(self._due_at - now, SIGN_OF_LIFE_S))
+
+    async def _wait_for_change(self, timeout_s: float) -> None:
+        timer = self._reader.loop.call_later(timeout_s, self._fetcher.notify)
+        try:
+            await self._fetcher.change()
+        finally:
+            timer.cancel()
 
     def _drop_outdated(self) -> None:
         self._parts = {position: part for position, part in self._parts.items() if part.is_next_in(position)}
@@ -137,7 +149,7 @@ class Gatherer:
     def _add(self, position: Position, records: list[Record]) -> None:
         part = self._parts.get(position) or Part(records[0])
         for record in records:
-            size_bytes = _size_of(record)
+            size_bytes = payload_bytes(record)
             if self._count and self._size_bytes + size_bytes > self._limits.size_bytes:
                 self._is_full = True
                 break
@@ -185,10 +197,3 @@ class Gatherer:
                 break
 
         return batch
-
-
-def _size_of(record: Record) -> int:
-    size_bytes = len(record.key or b"") + len(record.value or b"")
-    for name, value in record.headers:
-        size_bytes += len(name) + len(value or b"")
-    return size_bytes

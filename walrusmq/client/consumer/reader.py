@@ -25,6 +25,7 @@ from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.handlers import (
     FIRST_WARNING_S,
 )
+from walrusmq.client.loop_stops import IsStopped, never_stopped
 from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import TURN_S, client_clock
@@ -92,10 +93,17 @@ class Reader:
             if not self.fetcher.is_full:
                 self.progress.position = None
 
-    async def poll(self, requested: Collection[Position] | None = None) -> Position | None:
+    def wake_loops(self) -> None:
+        """Make each loop poll before its next record, so that it notices a stop."""
+        self._yield_at = -math.inf
+        self.fetcher.notify()
+
+    async def poll(
+        self, requested: Collection[Position] | None = None, is_stopped: IsStopped = never_stopped
+    ) -> Position | None:
         """Mark the caller's last records as handled, and wait for a position that has unpacked records.
 
-        Returns None if the wait has ended without such a position. The caller should then poll again.
+        Returns None if the wait has ended without such a position. Unless it is stopped, the caller polls again.
         """
         fetcher = self.fetcher
         progress = self.progress
@@ -105,6 +113,8 @@ class Reader:
             await self._end_turn()
         if fetcher.failure is not None:
             raise fetcher.failure
+        if is_stopped():
+            return None
 
         if (current := progress.position) is not None and (requested is None or current in requested):
             if self.unpack(current):
@@ -114,7 +124,7 @@ class Reader:
         for position in fetcher.readable:
             if requested is None or position in requested:
                 await self._clock.catch_up()  # with a large backlog, nothing else would yield to the event loop
-                if not position.is_readable:
+                if not position.is_readable or is_stopped():
                     return None
                 progress.begin(position)
                 has_records = self.unpack(position)
@@ -154,12 +164,15 @@ class Reader:
         position.begin(record.offset)
         return record
 
-    async def each(self) -> AsyncIterator[Record]:
-        """All records, one by one."""
+    async def each(self, is_stopped: IsStopped) -> AsyncIterator[Record]:
+        """All records, one by one, until a stop."""
         while True:
-            position = await self.poll()
+            position = await self.poll(is_stopped=is_stopped)
             if position is None:
+                if is_stopped():
+                    return
                 continue
+
             records = position.unpacked
             while (at := position.at) < len(records):
                 position.at = at + 1

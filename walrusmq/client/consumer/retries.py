@@ -26,6 +26,8 @@ MOST = 0.5
 LAST_PROBE_S = 5.0
 """The longest pause of a partition during an outage."""
 OUTAGE_WARNING_S = 30.0
+SUSPICIOUS_FAILURES = 3
+"""How often a record fails while others succeed, before the log calls it bad. A pool may hold a few dead connections."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -42,15 +44,22 @@ class Retries:
         self._failing_share = 0.0
         """A moving average over about `RECENT_ATTEMPTS`."""
         self._places = places
+        self._max_refused = max(places, RECENT_ATTEMPTS)
         self._due: dict[Job, None] = {}
         """The jobs that wait for a place, in order."""
         self._placed: set[Job] = set()
         """The jobs whose last attempt is ready or running."""
 
+    @property
+    def is_all_down(self) -> bool:
+        """Whether many records have met an outage, and none has been handled since."""
+        return self._outage.refused >= self._max_refused
+
     def follow(self, job: Job, outcome: Outcome) -> None:
         """Note how an attempt has ended, and plan the next."""
         if outcome is Outcome.HANDLED:
             self._failing_share -= self._failing_share / RECENT_ATTEMPTS
+            self._outage.note_success(job)
         elif outcome is Outcome.OUTAGE:
             self._outage.add(job, self._attempts.outage)
         elif outcome is Outcome.VOID:
@@ -121,13 +130,31 @@ class Outage:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Position, deque[Job]] = {}
 
+        self.refused = 0
+        """How many jobs have met the outage since the last success."""
+        self._worked_at = -math.inf
+        """When the latest successful attempt began."""
+
         self._began_at = math.inf
         self._warned_at = -math.inf
+        self._suspected_at = -math.inf
+
+    def note_success(self, job: Job) -> None:
+        """Note that a job has been handled."""
+        self.refused = 0
+        if job.attempt_at > self._worked_at:
+            self._worked_at = job.attempt_at
 
     def add(self, job: Job, error: str) -> None:
         """Hold a job back."""
-        job.has_met_outage = True
         self._warn(job, error)
+        if not job.has_met_outage:
+            job.has_met_outage = True
+            job.met_outage_at = perf_counter()
+            job.lone_failures = 0
+            self.refused += 1
+        elif self._worked_at > job.met_outage_at:
+            self._suspect(job, error)
 
         if job.position not in self._waiting:
             jobs = self._waiting[job.position] = deque()
@@ -159,6 +186,18 @@ class Outage:
             del self._waiting[position]
             return
         self._loop.call_later(backoff.advance_s(), self._probe, position, jobs, backoff)
+
+    def _suspect(self, job: Job, error: str) -> None:
+        job.lone_failures += 1
+        now = perf_counter()
+        if job.lone_failures >= SUSPICIOUS_FAILURES and now - self._suspected_at >= OUTAGE_WARNING_S:
+            self._suspected_at = now
+            log.warning(
+                "%s is probably a bad record: it keeps failing with %r while others succeed, and holds up the commit."
+                " To skip it, let the handler return for it. To make it a dead letter, raise an error `from None` that"
+                " isn't one of the outage_errors",
+                *(job, error),
+            )
 
     def _warn(self, job: Job, error: str) -> None:
         now = perf_counter()

@@ -29,6 +29,7 @@ from walrusmq.client.handlers import (
     check_handler,
     require_awaitable,
 )
+from walrusmq.client.loop_stops import IsStopped, never_stopped
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.background_jobs import watched
 from walrusmq.client.network.client_clock import client_clock
@@ -239,11 +240,17 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         await (self.close() if error is None else self._shut_down())  # failures are logged, and mustn't hide the error
 
     async def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
-        while True:
-            yield await self.getone()
+        is_stopped = self._calls.loops.watch()
+        while (record := await self._read_one(is_stopped)) is not None:
+            yield record
+
+    async def _read_one(self, is_stopped: IsStopped) -> ShareRecord[K, V] | None:
+        records = await self._read(1, is_stopped=is_stopped)
+        return records[0] if records else None
 
     async def getone(self) -> ShareRecord[K, V]:
         """Wait for a record, and return it. If it can't be read, it is released, and Unreadable is raised."""
+        self._calls.loops.warn_of_ignoring("getone()")
         return (await self._read(1))[0]
 
     async def getmany(
@@ -251,6 +258,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     ) -> dict[TopicPartition, list[ShareRecord[K, V]]]:
         """Return up to ``max_records`` records that arrive within ``timeout_ms``. Even with 0, a fetch is sent."""
         check_positive(max_records=max_records)
+        self._calls.loops.warn_of_ignoring("getmany()")
         return _by_partition(await self._read(max_records, timeout_ms / 1000))
 
     async def batches(
@@ -259,23 +267,34 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         """Yield lists of records. This is the fastest way to read, but all locks in a list expire at the same time.
 
         With ``idle_timeout_ms``, the loop ends once the brokers have had no records for that long. An outage doesn't
-        count.
+        count. `stop_processing` ends the loop after its current list.
         """
         check_positive(max_records=max_records)
         idle_s = _idle_s(idle_timeout_ms)
         self._require_fetching().idle_s = 0
-        while records := await self._read(max_records, idle_s=idle_s):
+
+        is_stopped = self._calls.loops.watch()
+        while records := await self._read(max_records, idle_s=idle_s, is_stopped=is_stopped):
             yield records
 
     async def _read(
-        self, max_records: int, timeout_s: float = math.inf, idle_s: float = math.inf
+        self,
+        max_records: int,
+        timeout_s: float = math.inf,
+        idle_s: float = math.inf,
+        is_stopped: IsStopped = never_stopped,
     ) -> list[ShareRecord[K, V]]:
         fetcher = self._require_fetching()
         if (clock := client_clock()).is_behind:
             await clock.catch_up()
 
+        max_records = min(max_records, MAX_RECORDS)
         records: list[ShareRecord[K, V]] = []
-        while not records and (taken := await fetcher.next_records(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
+        while not records and not is_stopped():
+            taken = await fetcher.next_records(max_records, timeout_s, idle_s, is_wanted=lambda: not is_stopped())
+            if not taken:
+                break
+
             if self._deserializers.is_loading:
                 await self._load_schemas(fetcher, taken)
 
@@ -435,6 +454,9 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
         If `process` isn't running, its next call returns at once. Use it for SIGTERM:
         ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
+
+        It also ends a loop over the consumer or its `batches`, as `Consumer.stop_processing` does. Such a loop still
+        gets the records of a fetch that was under way.
         """
         self._cluster.check_caller()
         self._calls.stop()

@@ -260,6 +260,8 @@ class Worker(ProcessCall):
 
     async def _do(self, record: Record, lock: AcquisitionLock) -> None:
         IN_HANDLER.set(self)
+        if asyncio.current_task() not in self._running:  # an eager task factory has started it
+            await asyncio.sleep(0)
         if self._clock.has_stalled:
             await self._clock.catch_up()
         if not self._may_begin(lock):

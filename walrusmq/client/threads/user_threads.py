@@ -8,6 +8,7 @@ import inspect
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import wait
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from walrusmq.client.consumer.consumer import Consumer
@@ -61,7 +62,9 @@ def process_in_threads(
     async def in_thread(record: Any) -> None:
         context = contextvars.copy_context()
         future = threads.submit(lambda: context.run(call_in_thread, handle, record))
-        await shielded(asyncio.wrap_future(future))
+        with suppress(TimeoutError):  # asyncio raises a copy of that, without its cause and its traceback
+            await shielded(asyncio.wrap_future(future))
+        future.result()
 
     async def work() -> None:
         with is_running:
