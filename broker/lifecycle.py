@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from walrusmq.runtime.work.tasks import start_task
+
 T = TypeVar("T")
 
 STARTING = "starting"
@@ -56,7 +58,7 @@ class Lifecycle:
         """Wait for the work. If the node fails meanwhile, raise that error."""
         task = asyncio.ensure_future(work)
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
-        failed = asyncio.get_running_loop().create_task(self.has_failed.wait())
+        failed = start_task(self.has_failed.wait())
         try:
             await asyncio.wait((task, failed), return_when=asyncio.FIRST_COMPLETED)
             if self.failure is not None:

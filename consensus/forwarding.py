@@ -12,6 +12,7 @@ from walrusmq.consensus.proposals import Place, Proposals, fail
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -69,7 +70,7 @@ class Forwarding:
             waiting = f"{len(self.tasks)} metadata commands are already waiting for the controller"
             fail(answer, TooManyProposals(f"{waiting}: try again later"))
             return
-        task = asyncio.get_running_loop().create_task(self._deliver(command, answer, until_s))
+        task = start_task(self._deliver(command, answer, until_s))
         self.tasks.add(task)
 
         def ended(task: asyncio.Task[None]) -> None:

@@ -24,6 +24,7 @@ from walrusmq.consensus.history_guard import HistoryGuard
 from walrusmq.consensus.persistence import PersistBatch, PersistQueue
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.types import Message, Ready, Snapshot
+from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -183,7 +184,7 @@ class LogWriter:
         """Begin to save a snapshot. Once it is synced, ``saved`` gets it, and the last index of the older kept one."""
         assert self._saving_snapshot is None, "snapshots are saved one at a time"
         saving = self._save_snapshot(finish, self._storage.log.written_bytes, saved)
-        self._saving_snapshot = asyncio.get_running_loop().create_task(saving)
+        self._saving_snapshot = start_task(saving)
 
     async def _save_snapshot(
         self, finish: Callable[[], Awaitable[Snapshot]], written_bytes: int, saved: Callable[[Snapshot, int], None]

@@ -52,6 +52,7 @@ from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -216,7 +217,7 @@ class MetadataLog:
             raise
 
         self._is_running = True
-        self._driver = asyncio.get_running_loop().create_task(self._drive(), name="metadata log")
+        self._driver = start_task(self._drive(), name="metadata log")
 
     async def stop(self) -> None:
         """Finish the waiting proposals as far as this node can alone. Then stop the threads and close the files."""

@@ -27,7 +27,7 @@ from walrusmq.protocol.errors import error_for
 from walrusmq.runtime.network.address import Address, HostPort, is_loopback
 from walrusmq.runtime.network.sockets import bound_socket, naming_setting
 from walrusmq.runtime.work.background import import_missing
-from walrusmq.runtime.work.tasks import shielded
+from walrusmq.runtime.work.tasks import shielded, start_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
@@ -244,8 +244,7 @@ class Cluster:
         self._loading().add_done_callback(_log_failure)
 
     def _start_loading(self) -> asyncio.Task[MultiNode]:
-        loop = asyncio.get_running_loop()
-        return loop.create_task(self._load_multi_node(), name="loading the multi-node components")
+        return start_task(self._load_multi_node(), name="loading the multi-node components")
 
     async def _ensure_multi_node(self) -> MultiNode:
         """Load the multi-node components on first use. Raises OSError, SecretNeeded."""

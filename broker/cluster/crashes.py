@@ -21,7 +21,7 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
 from walrusmq.runtime.timing.backoff import Backoff
-from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks, start_task
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -100,7 +100,7 @@ class CrashDetector:
 
     async def _declare_if_gone(self, node_id: int) -> None:
         incarnation = self._image.nodes[node_id].incarnation  # before the probes: the node may restart after them
-        is_confirmed = asyncio.create_task(self._is_confirmed(node_id))  # meanwhile, since a refusal may take seconds
+        is_confirmed = start_task(self._is_confirmed(node_id))  # meanwhile, since a refusal may take seconds
         try:
             if await self._transport.is_gone(node_id) and await is_confirmed:
                 self._declared.add(node_id)
@@ -111,7 +111,7 @@ class CrashDetector:
     async def _is_confirmed(self, node_id: int) -> bool:
         """Whether a second node confirms the crash, or no other node is live. The first confirmation is enough."""
         others = [node.id for node in self._image.live_nodes if node.id not in (node_id, self._me.node_id)]
-        probes = [asyncio.create_task(self._ask(other, node_id)) for other in others]
+        probes = [start_task(self._ask(other, node_id)) for other in others]
         try:
             for probe in asyncio.as_completed(probes):
                 if await probe:

@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.limits.log_budget import LogInterval
-from walrusmq.runtime.work.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task, start_task
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -43,7 +43,7 @@ class LateProfile:
 
     def _follow(self, _: MetadataChange) -> None:
         if self._sending is None and self._command() is not None:
-            self._sending = asyncio.create_task(self._send(), name="sending the node's profile")
+            self._sending = start_task(self._send(), name="sending the node's profile")
 
     async def _send(self) -> None:
         await propose_with_retries(self._parts.proposer.propose, self._command, pause_s=RETRY_S, on_retry=self._warn)

@@ -43,6 +43,7 @@ from walrusmq.protocol.features import Feature
 from walrusmq.runtime.network.address import Address, HostPort, is_loopback
 from walrusmq.runtime.network.sockets import is_wildcard
 from walrusmq.runtime.timing.waits import wake
+from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -169,7 +170,7 @@ class Registration:
             return
         if self._me.node_id not in self._image.removed_nodes:
             self._is_registering = True
-            self._renewing = asyncio.get_running_loop().create_task(self._renew(), name="registering again")
+            self._renewing = start_task(self._renew(), name="registering again")
 
     async def _renew(self) -> None:
         try:

@@ -29,6 +29,7 @@ from walrusmq.protocol.messages.fetch import (
     PartitionData,
 )
 from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.work.tasks import start_task
 
 #: The limit on record bytes in one response, not counting its first batch. Unlike local records, forwarded records are
 #: held in memory.
@@ -190,9 +191,7 @@ class ForwardedFetch:
     async def _first_responses(self, requests: dict[int, FetchRequest]) -> dict[int, Any]:
         if len(requests) == 1:
             return await self._context.ask_each(requests)
-        asking = {
-            asyncio.create_task(self._context.ask(node_id, request)): node_id for node_id, request in requests.items()
-        }
+        asking = {start_task(self._context.ask(node_id, request)): node_id for node_id, request in requests.items()}
         try:
             done, _ = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
         finally:

@@ -17,7 +17,7 @@ from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.request_memory import ConnectionLimits
-from walrusmq.runtime.work.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task, start_task
 
 
 class Forwarder:
@@ -40,7 +40,7 @@ class Forwarder:
 
     def start(self) -> None:
         """Begin to watch the nodes."""
-        self._watching = asyncio.create_task(self.upstreams.watch(), name="forwarder")
+        self._watching = start_task(self.upstreams.watch(), name="forwarder")
 
     async def stop(self) -> None:
         """Close every link."""

@@ -42,6 +42,7 @@ from walrusmq.runtime.network.address import HostPort, is_loopback
 from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.system import system
 from walrusmq.runtime.tls import channel_binding
+from walrusmq.runtime.work.tasks import start_task
 
 if TYPE_CHECKING:
     from walrusmq.runtime.tls.handshakes import TlsDialer
@@ -183,7 +184,7 @@ class Link(asyncio.BufferedProtocol):
     def open(self, address: HostPort, tls: TlsDialer | None = None) -> None:
         """Start connecting."""
         self._upstream.links.add(self)
-        self._connecting = self._loop.create_task(self._connect(address, tls), name="gateway link")
+        self._connecting = start_task(self._connect(address, tls), name="gateway link")
 
     def send(self, parts: list[Any], done: Done) -> None:
         """Send a request, given as header and body. ``done`` is called once, and never before this returns."""

@@ -41,6 +41,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.runtime.timing.time_slicer import Steps
+from walrusmq.runtime.work.tasks import start_task
 
 #: A fetch for fewer records than there are leaders can't ask all leaders at once, or it might get too many records. It
 #: waits this long for each leader in turn.
@@ -188,8 +189,7 @@ class _Relay:
             return
 
         asking = {
-            asyncio.create_task(self._ask_node(node_id, count, wait_ms)): node_id
-            for node_id, count in max_records.items()
+            start_task(self._ask_node(node_id, count, wait_ms)): node_id for node_id, count in max_records.items()
         }
         waiting = set(asking)
         try:

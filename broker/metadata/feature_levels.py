@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.work.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task, start_task
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -91,7 +91,7 @@ class FeatureLevels:
 
     def _raise_soon(self) -> None:
         if self._wanted is not None and (self._raising is None or self._raising.done()):
-            self._raising = asyncio.create_task(self._keep_raising(), name="raising the feature level")
+            self._raising = start_task(self._keep_raising(), name="raising the feature level")
 
     async def _keep_raising(self) -> None:
         while self._wanted is not None:

@@ -19,6 +19,7 @@ from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
+from walrusmq.runtime.work.tasks import start_task
 
 Proposal = TypeVar("Proposal")
 
@@ -141,7 +142,7 @@ async def propose_each(
     for batch in batches(commands, COMMANDS_PER_ITERATION):
         if tasks:
             await slicer.next()
-        tasks += [loop.create_task(propose(command)) for command in batch]
+        tasks += [start_task(propose(command)) for command in batch]
 
     async for batch_of_tasks in slicer.each(batches(tasks, COMMANDS_PER_ITERATION)):
         for task in batch_of_tasks:

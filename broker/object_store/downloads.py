@@ -18,7 +18,7 @@ from walrusmq.metrics import Metrics
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.disk.files import Buffer
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
-from walrusmq.runtime.work.tasks import SharedWork
+from walrusmq.runtime.work.tasks import SharedWork, start_task
 from walrusmq.segments.segment import SealedSegment
 
 MAX_TABLE_BYTES = 32 << 20
@@ -80,7 +80,7 @@ class Downloads:
         asked: deque[asyncio.Task[Buffer]] = deque()
         try:
             for block in table.blocks:
-                asked.append(asyncio.create_task(self.block(segment, block), name="downloading a block"))
+                asked.append(start_task(self.block(segment, block), name="downloading a block"))
                 if len(asked) == BLOCKS_AT_ONCE:
                     yield await asked.popleft()
             while asked:

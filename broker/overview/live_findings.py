@@ -17,7 +17,7 @@ from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import Finding, Verdict, problem, worst_first
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse
-from walrusmq.runtime.work.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task, start_task
 
 COUNTING_FRACTION = 0.02
 """Counting replicas visits every segment. It may use this fraction of the time, or more when nodes change or fail."""
@@ -92,7 +92,7 @@ class LiveFindings:
         """Begin to check the producers and groups, unless the last check is still under way."""
         if self._checking is None:
             self._is_check_outdated = False
-            self._checking = asyncio.create_task(self._diagnosis.of_applications(lags), name="checking applications")
+            self._checking = start_task(self._diagnosis.of_applications(lags), name="checking applications")
             await asyncio.wait([self._checking], timeout=APPLICATIONS_WAIT_S)
 
     async def update(self) -> None:

@@ -54,7 +54,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.sockets import is_wildcard
 from walrusmq.runtime.text.shell_commands import aim
-from walrusmq.runtime.work.tasks import end_task
+from walrusmq.runtime.work.tasks import end_task, start_task
 
 logger = logging.getLogger("walrusmq.overview")
 
@@ -134,7 +134,7 @@ class LivePicture:
             if self._ticking is None:
                 self._is_outdated = True
                 self._image.subscribe(self._follow)
-                self._ticking = asyncio.get_running_loop().create_task(self._tick(), name="watching the cluster")
+                self._ticking = start_task(self._tick(), name="watching the cluster")
                 await self._is_next.wait()
 
             seen = NOTHING

@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Generic, TypeVar
 
+from walrusmq.runtime.work.tasks import start_task
+
 Item = TypeVar("Item")
 Outcome = TypeVar("Outcome")
 
@@ -57,7 +59,7 @@ class Batcher(Generic[Item, Outcome]):
         self._is_due = False
         while self._waiting and len(self._senders) < self._max_in_flight:
             calls = [self._waiting.popleft() for _ in range(min(len(self._waiting), self._max_items))]
-            sender = asyncio.get_running_loop().create_task(self._send_batch(calls), name="sending a batch")
+            sender = start_task(self._send_batch(calls), name="sending a batch")
             self._senders.add(sender)
             sender.add_done_callback(self._sent)
 

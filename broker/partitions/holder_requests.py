@@ -11,6 +11,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentResponse
 from walrusmq.protocol.schema import Request
+from walrusmq.runtime.work.tasks import start_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
@@ -48,7 +49,7 @@ class HolderRequests:
             while unasked or asked:
                 if unasked:
                     holder = unasked.pop(0)
-                    asked[asyncio.create_task(self._ask(holder, request, timeout_ms), name="asking a holder")] = holder
+                    asked[start_task(self._ask(holder, request, timeout_ms), name="asking a holder")] = holder
                     await self._wait_while_delivering(asked, holder)
                 else:
                     await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)

@@ -30,6 +30,7 @@ from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughRep
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.tasks import start_task
 from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.rollover_reason import Effect, RolloverReason
@@ -153,7 +154,7 @@ class Rollovers:
         change = Change(reason, next_leader, assigned)
         if (rollover := self._running.get(key)) is None:
             rollover = self._running[key] = self._waiting[key] = _Rollover(change)
-            rollover.task = asyncio.get_running_loop().create_task(self._roll(key), name=f"rollover {partition}")
+            rollover.task = start_task(self._roll(key), name=f"rollover {partition}")
             rollover.task.add_done_callback(partial(self._ended, key))
             self._waiting.move_to_end(key, last=not partition.config.is_reserved)
 

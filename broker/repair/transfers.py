@@ -34,6 +34,7 @@ from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest,
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.disk.whole_files import write_whole
 from walrusmq.runtime.work.background import BackgroundPool
+from walrusmq.runtime.work.tasks import start_task
 from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.sealed.replica_files import (
@@ -324,7 +325,7 @@ class Transfers:
             work.close()
             raise BrokerNotAvailable("it is stopping")
 
-        task = asyncio.get_running_loop().create_task(work, name="completing a replica")
+        task = start_task(work, name="completing a replica")
         self._running.add(task)
         task.add_done_callback(self._ended)
         return task

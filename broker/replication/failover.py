@@ -59,7 +59,7 @@ from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.timing.clock import perf_counter
-from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.tasks import Tasks, start_task
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.follower.follower_log import FollowerLog
@@ -466,9 +466,8 @@ class Failover:
 
     async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
         """The size of each member's replica, and the members that can't read theirs."""
-        loop = asyncio.get_running_loop()
         now_s = self._parts.awake.monotonic
-        asking = {loop.create_task(self._requests.ask(node_id, question)): node_id for node_id in live}
+        asking = {start_task(self._requests.ask(node_id, question)): node_id for node_id in live}
         sizes: dict[int, int] = {}
         unable: set[int] = set()
         until_s: float | None = None

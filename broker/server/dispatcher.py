@@ -42,6 +42,7 @@ from walrusmq.runtime.timing.clock import Clock
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.runtime.work.background import import_missing
+from walrusmq.runtime.work.tasks import start_task
 
 VERSION_SETTINGS = "api_version in kafka-python, api.version.request in librdkafka, Version in sarama"
 OUTDATED_ADVICE = f"update the client, and remove its setting for the broker's version ({VERSION_SETTINGS})"
@@ -286,7 +287,7 @@ class Dispatcher:
             finally:
                 connection.memory.let_go(kept)
 
-        task = asyncio.get_running_loop().create_task(serve())
+        task = start_task(serve())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -392,7 +393,7 @@ class Dispatcher:
         coroutine: Coroutine[Any, Any, FramedOutcome],
     ) -> asyncio.Task[FramedOutcome]:
         """Answer with what a coroutine returns."""
-        task = asyncio.get_running_loop().create_task(coroutine)
+        task = start_task(coroutine)
         self._tasks.add(task)
 
         def done(task: asyncio.Task[FramedOutcome]) -> None:

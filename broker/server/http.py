@@ -24,7 +24,7 @@ from walrusmq._pickling import PicklableError
 from walrusmq.broker.server.ports import ACCEPT_BACKLOG, ANONYMOUS
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.network.sockets import LOCALHOST_IN_IPV4, bound_sockets, close_soon, has_closed, without_twin
-from walrusmq.runtime.work.tasks import Tasks, end_task
+from walrusmq.runtime.work.tasks import Tasks, end_task, start_task
 
 if TYPE_CHECKING:
     from walrusmq.runtime.tls.credentials import Credentials
@@ -398,7 +398,7 @@ class HttpConnection:
         """Send a stream until it ends. It is cancelled as soon as the client disconnects."""
         serving = asyncio.current_task()
         assert serving is not None
-        leaving = asyncio.create_task(self._until_closed())
+        leaving = start_task(self._until_closed())
         leaving.add_done_callback(lambda _: leaving.cancelled() or serving.cancel())
         try:
             async with aclosing(stream):

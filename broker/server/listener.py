@@ -21,7 +21,7 @@ from walrusmq.runtime.network.sockets import IPV6_LOOPBACK, has_closed
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 from walrusmq.runtime.timing.clock import Clock
 from walrusmq.runtime.timing.time_slicer import FIRST_S, TimeSlicer
-from walrusmq.runtime.work.tasks import aligned_delay_s, end_task
+from walrusmq.runtime.work.tasks import aligned_delay_s, end_task, start_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.logins import Logins
@@ -152,7 +152,7 @@ class Listener:
                 self._slicer.schedule,
                 self.limits.connections_for_files,
             )
-        self._idle_task = asyncio.create_task(self._close_idle_connections(), name="idle connections")
+        self._idle_task = start_task(self._close_idle_connections(), name="idle connections")
 
     def dispatch_to(self, dispatcher: RequestReceiver) -> None:
         """Use this dispatcher for all current and future connections. Tracing can be turned on and off at run time."""

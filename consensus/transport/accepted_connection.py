@@ -32,6 +32,7 @@ from walrusmq.protocol.messages.internal import (
     Purpose,
 )
 from walrusmq.runtime.tls import channel_binding
+from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -178,8 +179,7 @@ class AcceptedConnection(FramedConnection):
             self._receiver.received(peer.node_id, message)
 
     def _begin(self, request: Any, api: InternalApi, start: RequestStart, peer: Peer) -> None:
-        loop = asyncio.get_running_loop()
-        task = loop.create_task(self._work(request, api, start.correlation_id, peer), name=f"{api.name} for a node")
+        task = start_task(self._work(request, api, start.correlation_id, peer), name=f"{api.name} for a node")
         if api.is_urgent:
             self._urgent_tasks.add(task)
         else:

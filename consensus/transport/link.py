@@ -19,6 +19,7 @@ from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
 from walrusmq.runtime.timing.backoff import Backoff
+from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -106,7 +107,7 @@ class Link:
     def start(self) -> None:
         """Begin to dial."""
         name = f"{self.purpose.name.lower()} link to node {self.node_id}"
-        self._task = asyncio.get_running_loop().create_task(self._run(), name=name)
+        self._task = start_task(self._run(), name=name)
 
     def heard_of(self, announced_address: Address | None) -> None:
         """Retry immediately, because the node has been heard from. It may have announced a new address."""

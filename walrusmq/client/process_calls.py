@@ -21,6 +21,7 @@ from walrusmq.client.loop_stops import LoopStops
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import is_frozen
 from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.tasks import start_task
 
 CANCEL_S = 1.0
 """How long handlers get to react to their cancellation, once the time for stopping is over."""
@@ -114,7 +115,7 @@ class ProcessCall(ABC):
 
     async def run(self, closing: asyncio.Lock) -> None:
         """Handle records until a stop. Raises the error that has caused it, if any."""
-        watch = asyncio.create_task(_warn_of_standstills())
+        watch = start_task(_warn_of_standstills())
         try:
             await self._work_and_stop(closing)
         except asyncio.CancelledError:

@@ -27,7 +27,7 @@ LAST_PROBE_S = 5.0
 """The longest pause of a partition during an outage."""
 OUTAGE_WARNING_S = 30.0
 SUSPICIOUS_FAILURES = 3
-"""How often a record fails while others succeed, before the log calls it bad. A pool may hold a few dead connections."""
+"""How often a record fails while others succeed, before the log calls it bad. A pool may hold dead connections."""
 
 log = logging.getLogger("walrusmq.client")
 

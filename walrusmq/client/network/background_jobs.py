@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from walrusmq.client.errors import ClientError, Closed
+from walrusmq.runtime.work.tasks import start_task
 
 PAUSE_S = 0.1
 """The delay after a failure."""
@@ -42,7 +43,7 @@ class BackgroundJobs:
         """Start a job, unless it is already running."""
         # A task that is cancelled before it starts never removes itself from the table.
         if job not in self._tasks or self._tasks[job].done():
-            self._tasks[job] = asyncio.create_task(self._do(job, work))
+            self._tasks[job] = start_task(self._do(job, work))
 
     async def _do(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
         task = asyncio.current_task()
@@ -94,7 +95,7 @@ def watched(work: Coroutine[Any, Any, None], whose: str, fail: Callable[[BaseExc
                 log.error("the %s has failed", whose, exc_info=error)
             fail(error)
 
-    task = asyncio.create_task(work)
+    task = start_task(work)
     task.add_done_callback(ended)
     return task
 

@@ -36,6 +36,7 @@ from walrusmq.protocol.schema import Request
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.network.address import HostPort, address_text, is_ip_address, is_loopback
 from walrusmq.runtime.network.dialing import first_to_connect
+from walrusmq.runtime.work.tasks import start_task
 
 CONNECT_TIMEOUT_S = 4.0
 """The timeout per address. A missing broker must be reported within five seconds."""
@@ -418,7 +419,7 @@ class Cluster:
 
     def _shared_task(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
         """Start a task that several callers may wait for. They all get its error, so asyncio must not log it."""
-        task = asyncio.create_task(work)
+        task = start_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(lambda _: task.cancelled() or task.exception())

@@ -37,6 +37,7 @@ from walrusmq.runtime.network.dialing import dial, first_to_connect, most_tellin
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.network.sockets import keep_alive
 from walrusmq.runtime.system import system
+from walrusmq.runtime.work.tasks import start_task
 
 R = TypeVar("R")
 
@@ -276,7 +277,7 @@ class Connection(asyncio.BufferedProtocol):
         """Whether requests must wait for re-authentication. Starts the re-authentication if it is due."""
         session = self._session
         if session is not None and self._renewing is None and self._loop.time() >= session.renew_at:
-            self._renewing = self._loop.create_task(self._renew(session))
+            self._renewing = start_task(self._renew(session))
         return self._renewing is not None
 
     async def _renew(self, session: ExpiringLogin) -> None:

@@ -23,6 +23,7 @@ from walrusmq.client.offsets.lookups import find_gaps
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from walrusmq.runtime.work.tasks import start_task
 
 MAX_COUNTED_OFFSETS = 1_000
 """Longer ranges aren't read, because a few markers hardly change their count."""
@@ -191,7 +192,7 @@ async def _scan_all(
             except ClientError as error:  # for example, the user may describe the topic, but not read it
                 log.info("%s can't be read for counting: %s", where, error)
 
-    tasks = [asyncio.create_task(work()) for _ in partitions[:PARTITIONS_AT_ONCE]]
+    tasks = [start_task(work()) for _ in partitions[:PARTITIONS_AT_ONCE]]
     try:
         if tasks:
             done, _ = await asyncio.wait(tasks, timeout=limit_s)

@@ -36,6 +36,7 @@ from walrusmq.client.producer.accumulator import Accumulator
 from walrusmq.client.producer.transaction_requests import ENDED, NOT_OPEN, OLD_EPOCH, TransactionRequests
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.work.tasks import start_task
 
 MAX_ID_BYTES = 2**15 - 1
 MAX_TIMEOUT_MS = 2**31 - 1
@@ -411,7 +412,7 @@ class Transactions:
 
     def _start_ending(self, transaction: Transaction) -> asyncio.Task[BaseException | None]:
         if self._ending is None or self._ending.done():
-            self._ending = asyncio.create_task(self._end(transaction))
+            self._ending = start_task(self._end(transaction))
         return self._ending
 
     async def _end(self, transaction: Transaction) -> BaseException | None:

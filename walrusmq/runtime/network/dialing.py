@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from walrusmq.runtime.network.address import is_loopback
 from walrusmq.runtime.network.resolver import resolve, resolve_blocking
 from walrusmq.runtime.system import system
+from walrusmq.runtime.work.tasks import start_task
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -89,12 +90,12 @@ async def first_to_connect(
     if len(targets) == 1:
         return await connect(targets[0])
 
-    first = asyncio.create_task(connect(targets[0]))
+    first = start_task(connect(targets[0]))
     attempts = [first]
     try:
         await asyncio.wait(attempts, timeout=HEAD_START_S)
         if not _has_succeeded(first):
-            attempts += [asyncio.create_task(connect(target)) for target in targets[1:]]
+            attempts += [start_task(connect(target)) for target in targets[1:]]
 
         while (winner := next(filter(_has_succeeded, attempts), None)) is None:
             pending = [attempt for attempt in attempts if not attempt.done()]

@@ -24,6 +24,21 @@ def aligned_delay_s(interval_s: float) -> float:
     return interval_s - max(-shift_s, min(late_s, shift_s))
 
 
+def start_task(work: Coroutine[Any, Any, T], name: str | None = None) -> asyncio.Task[T]:
+    """Like ``asyncio.create_task``, but the work never begins before the event loop's next iteration.
+
+    Our callers rely on that, for example to store the task first. A program's task factory, such as
+    ``asyncio.eager_task_factory``, may begin the work at once. So only tasks that call its handlers go through it.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        has_factory = loop.get_task_factory() is not None
+    except NotImplementedError:  # a custom loop may know no factories
+        has_factory = False
+
+    return asyncio.Task(work, loop=loop, name=name) if has_factory else loop.create_task(work, name=name)
+
+
 async def end_task(task: asyncio.Task[Any] | None) -> None:
     """Cancel a task, if there is one, and wait for it. Raises any error other than the cancellation."""
     if task is not None:
@@ -34,7 +49,7 @@ async def end_task(task: asyncio.Task[Any] | None) -> None:
 
 async def first_of(*work: Coroutine[Any, Any, None]) -> None:
     """Run the coroutines until one has ended, and cancel the others. Raises that one's error."""
-    tasks = [asyncio.create_task(coroutine) for coroutine in work]
+    tasks = [start_task(coroutine) for coroutine in work]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -66,7 +81,7 @@ class Tasks:
 
     def run(self, work: Coroutine[Any, Any, object], name: str) -> None:
         """Start a task. ``name`` identifies it in the log if it fails."""
-        task = asyncio.get_running_loop().create_task(work, name=name)
+        task = start_task(work, name=name)
         self._running.add(task)
         task.add_done_callback(self._ended)
 
@@ -124,7 +139,7 @@ class SharedWork:
         """The run in progress, or a new one. The caller must not cancel it."""
         task = self._in_flight.get(of)
         if task is None or task.done():  # a finished task stays listed for one more loop iteration
-            task = self._in_flight[of] = asyncio.get_running_loop().create_task(work())
+            task = self._in_flight[of] = start_task(work())
             task.add_done_callback(lambda done: self._ended(of, done))
         return task
 
