@@ -3,7 +3,7 @@
 import pytest
 
 from walrusmq.client import handlers
-from walrusmq.client.handlers import NoThread, is_records_fault
+from walrusmq.client.handlers import NoThread, described, is_records_fault
 
 
 @pytest.mark.parametrize(
@@ -21,3 +21,8 @@ def test_a_refused_thread_is_no_records_fault(error, counts, counts_at_exit, mon
 
     monkeypatch.setattr(handlers, "is_exiting", lambda: True)
     assert is_records_fault(error) == counts_at_exit
+
+
+def test_a_group_is_described_by_its_distinct_errors():
+    inner = ExceptionGroup("more tasks", [KeyError("id"), ValueError("no price")])
+    assert described(ExceptionGroup("tasks", [KeyError("id"), inner])) == "KeyError: 'id'; ValueError: no price"

@@ -200,9 +200,11 @@ def test_a_service_outlasts_a_stopped_database_without_a_dead_letter(walrus, out
     walrus.create_topic("orders", partitions=4)
     walrus.create_topic("dead")
     options = {"dead_letter": "dead", "outage_errors": pytest.importorskip("psycopg").OperationalError}
+    sqlalchemy = pytest.importorskip("sqlalchemy")
 
     def save(order):
-        run_sql(url, "insert into orders values (%s)", int(order.value))
+        with engine.begin() as database:  # it wraps the driver's errors, and pools its connections
+            database.execute(sqlalchemy.text("insert into orders values (:id)"), {"id": int(order.value)})
 
     with (
         postgresql_folder() as running,
@@ -212,6 +214,7 @@ def test_a_service_outlasts_a_stopped_database_without_a_dead_letter(walrus, out
     ):
         with running() as url:
             run_sql(url, "create table orders (id int)")
+            engine = sqlalchemy.create_engine(f"{url}/postgres".replace("postgresql:", "postgresql+psycopg:"))
             service = threads.submit(consumer.process, save, concurrency=4, **options)
             for number in range(50):
                 producer.send("orders", str(number), key=str(number))
@@ -225,6 +228,7 @@ def test_a_service_outlasts_a_stopped_database_without_a_dead_letter(walrus, out
             eventually(lambda: set(run_sql(url, "select id from orders")) == set(range(100)))
             consumer.stop_processing()
             service.result()
+            engine.dispose()
 
     assert walrus.records("dead") == []
 
