@@ -1,6 +1,5 @@
 """Only a loop that has ended with ``break`` or ``return`` commits its last record, on each Python."""
 
-import asyncio
 import contextlib
 import os
 import subprocess
@@ -24,26 +23,6 @@ def test_each_way_to_leave_a_loop_is_judged_correctly(version, step):
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(command, env=environment, check=False, capture_output=True, text=True)
     assert "programs were judged correctly" in done.stdout, done.stderr
-
-
-async def test_a_break_is_recognized_after_an_exception_was_thrown_into_the_iterator():
-    loops = []
-
-    async def records():
-        loops[0].record_caller()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(0):
-                await asyncio.Event().wait()
-        loops[0].record_caller()
-        yield
-
-    def watched(iterator):
-        loops.append(loop_exits.WatchedLoop(iterator, lambda _: None))
-        return iterator
-
-    async for _ in watched(records()):
-        break
-    assert loops[0].has_ended_with_break()
 
 
 @pytest.fixture

@@ -113,6 +113,7 @@ class Gatherer:
                 await self._wait_for_change(min(self._due_at - now, SIGN_OF_LIFE_S))
 
     async def _wait_for_change(self, timeout_s: float) -> None:
+        """A timeout would throw into the task, and `WatchedLoop` can't see the caller's loop during a throw."""
         timer = self._reader.loop.call_later(timeout_s, self._fetcher.notify)
         try:
             await self._fetcher.change()

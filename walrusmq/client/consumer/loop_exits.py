@@ -39,8 +39,6 @@ ASYNC_FOR = (
 #: The argument of RESUME tells ``yield`` and ``yield from`` apart from ``await`` and from the start of a function.
 RESUME_PLACE_BITS = 0b11
 AFTER_YIELDS = (1, 2)
-#: A frame stands at one of these while a timeout or a failed future throws an exception into the iterator.
-SUSPENSIONS = (dis.opmap["YIELD_VALUE"], dis.opmap["RESUME"])
 NO_FALL_THROUGH = (
     "JUMP_BACKWARD",
     "JUMP_BACKWARD_NO_INTERRUPT",
@@ -79,8 +77,7 @@ class WatchedLoop:
         if frame is not None and (caller := frame.f_back) is not None:
             while caller.f_code.co_name == "<genexpr>" and caller.f_back is not None:
                 caller = caller.f_back
-            if caller.f_code.co_code[caller.f_lasti] not in SUSPENSIONS:  # otherwise the request is an earlier one
-                self._asked_at = _place_of(caller)
+            self._asked_at = _place_of(caller)
 
     def _record_freeing(self, _: object) -> None:
         if (frame := sys._getframe().f_back) is not None:
