@@ -1,5 +1,7 @@
 """One node of the broker. ``node`` and ``assembly`` build it, and pass the common ``node_parts`` to each package.
 
+``stopping`` takes it apart again.
+
 - A request arrives in ``server``, which also authenticates clients, and is answered by a file in ``handlers``.
   ``security`` enforces ACLs and quotas. ``gateway``, ``overview`` and ``monitoring`` serve the other ports.
 - The overview page and ``walrusmq doctor`` show the cluster's ``activity``, and the ``diagnosis`` that is made from it.

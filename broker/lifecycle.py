@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from enum import IntEnum, auto
 from typing import TypeVar
 
 from walrusmq.runtime.work.tasks import start_task
@@ -16,18 +17,31 @@ ROUTINE = (STARTING, STOPPING)
 """The states in which a healthy node doesn't serve. /readyz and other nodes get these words, so they can't change."""
 
 
+class Phase(IntEnum):
+    """How far a node's stop has come. It never goes back. ``stopping/sequence`` has the steps of each phase."""
+
+    RUNNING = auto()
+    DRAINING = auto()
+    """It was told to stop, but still counts as a node that stays."""
+    STOPPING = auto()
+    """It is sure to stop, even if the metadata doesn't say so yet."""
+    SHUTTING_DOWN = auto()
+    """It begins no more background work, and isn't ready."""
+    CLOSING = auto()
+    """It serves no more clients."""
+
+
 class Lifecycle:
     """The state of one run of a node. The node's owner waits for ``has_failed``, and then stops it."""
 
     def __init__(self) -> None:
+        self.phase = Phase.RUNNING
         self.is_serving = False
         """Whether it has started, and takes requests from clients."""
         self.is_withdrawn = False
         """Whether it has stopped serving because the cluster has removed it."""
         self.is_aside = False
         """Whether it leaves its clients to other nodes for now, because its disk hangs or fails."""
-        self.is_shutting_down = False
-        """Whether it has begun to close its parts, which is the last step of a stop."""
         self.is_cluster_stopping: Callable[[], bool] = lambda: False
         """See `Majority.is_cluster_stopping`. Segments then keep their leaders and their members."""
         self.is_in_last_upload = False
@@ -37,6 +51,20 @@ class Lifecycle:
         self.failure: BaseException | None = None
         """The fatal error, if any."""
         self.has_failed = asyncio.Event()
+
+    def advance(self, phase: Phase) -> None:
+        """Enter this phase, unless the stop is past it already."""
+        self.phase = max(self.phase, phase)
+        if self.phase is Phase.CLOSING:
+            self.is_serving = False
+
+    @property
+    def is_sure_to_stop(self) -> bool:
+        return self.phase >= Phase.STOPPING
+
+    @property
+    def is_shutting_down(self) -> bool:
+        return self.phase >= Phase.SHUTTING_DOWN
 
     @property
     def is_in_service(self) -> bool:

@@ -8,8 +8,8 @@
 2. `Node.start` opens the data folder and the metadata log, registers with the cluster, opens the partitions, and
    only then accepts clients. Each step pushes its own cleanup onto one exit stack. ``assembly/startup`` has the
    steps that read the folder.
-3. `Node.stop` finishes the requests in progress, and unwinds that stack. Components therefore stop in the reverse
-   order of their start, and a failed start closes exactly what it had opened.
+3. `Node.drain` and `Node.stop` run ``stopping/sequence``, which ends by unwinding that stack. Components therefore stop
+   in the reverse order of their start, and a failed start closes exactly what it had opened.
 
 The *image* is this node's in-memory copy of the cluster's metadata, built by applying the metadata log.
 """
@@ -19,7 +19,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins, port_security
@@ -31,7 +30,6 @@ from walrusmq.broker.assembly.schema_registry import SchemaRegistry
 from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
-from walrusmq.broker.cluster.majority import Majority
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -42,16 +40,14 @@ from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.monitoring.monitoring import Monitoring
 from walrusmq.broker.node_parts import ServingCallbacks
-from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.broker.settings.sources import SettingError
+from walrusmq.broker.stopping.sequence import Stop
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.protocol.errors import BrokerNotAvailable
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import PortSecurity
 from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.runtime.network.address import Address
@@ -62,30 +58,12 @@ from walrusmq.segments.restarts.verdict import FolderVerdict
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from walrusmq.broker.assembly.last_upload import LastUpload
-    from walrusmq.broker.assembly.stopping import Stopping
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.object_store.bucket import Bucket
     from walrusmq.broker.settings.node_settings import Settings
 
 logger = logging.getLogger("walrusmq.node")
-
-#: The time limit for a shutdown, whatever clients, the cluster and the disk do. The waits below leave part of it for
-#: the disk.
-MAX_STOP_S = 2.7
-#: After this fraction of `MAX_STOP_S`, a shutdown syncs no more segment files. Their records are safe in the journal.
-STOP_SYNCS_FRACTION = 0.7
-#: How long a shutdown waits for requests in progress, and for their responses to be sent.
-STOP_GRACE_S = 1.0
-#: How long a shutdown waits for pending rollovers to reach the metadata log. The next start finishes any that remain.
-ROLLOVERS_GRACE_S = 0.4
-#: How long a shutdown tries to notify the other nodes, which needs a majority.
-LEAVE_TIMEOUT_S = 0.8
-#: The default time limit for the moves and the last upload together. With `MAX_STOP_S`, it fits into the ten
-#: seconds after which Docker kills a container.
-STOPPING_S = 6.5
 
 
 class Node:
@@ -116,6 +94,7 @@ class Node:
         self._deadline_timer = DeadlineTimer(parts.clock.monotonic)
         #: The cleanup of everything that has been started so far.
         self._opened = opened = contextlib.AsyncExitStack()
+        opened.callback(self._deadline_timer.stop)
 
         run = NodeRun(store)
         serving = ServingCallbacks(self._withdraw, self._removal_confirmed, self._reject_clients)
@@ -140,12 +119,17 @@ class Node:
         services.reads = ports.reads
         services.diagnostics = self.monitoring.diagnostics
 
-        self._majority = Majority(parts, cluster.is_connected)
-        parts.lifecycle.is_cluster_stopping = self._majority.is_cluster_stopping
-        self._stopping = OnDemand(self._start_stopping)
-        self._last_upload = OnDemand(self._start_last_upload)
-        if self.object_store is not None:
-            cluster.register_handlers(self._last_upload_handlers)
+        self._stop = Stop(
+            parts,
+            store=store,
+            cluster=cluster,
+            partitions=partitions,
+            object_store=self.object_store,
+            coordinators=coordinators,
+            ports=ports,
+            fetches=services.fetches,
+            opened=opened,
+        )
 
         # Short names for the parts that the node's owners use.
         self.settings = parts.settings
@@ -174,14 +158,6 @@ class Node:
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self._was_started = False
-        #: Closes the client ports after the cluster has removed this node.
-        self._withdrawing: asyncio.Future[list[None]] | None = None
-        #: The shutdown. It is created once, and every call of `stop` waits for the same task.
-        self._shutdown: asyncio.Task[None] | None = None
-        #: The loop time at which a shutdown stops waiting for clients. All its waits share this one deadline.
-        self._answer_until_s = 0.0
-        #: What `drain` has left of `extra_stop_s`.
-        self._upload_limit_s = math.inf
 
     async def __aenter__(self) -> Node:
         await self.start()
@@ -226,7 +202,7 @@ class Node:
         await startup.open_folder(self.object_store)
 
         self.image.subscribe(self._follow_access)
-        verdict = await startup.open_logs(self._stop_log)
+        verdict = await startup.open_logs(self._stop.close_metadata_log)
         self.apply_changed_settings()
         self.image.subscribe(self._follow_settings)
 
@@ -258,7 +234,7 @@ class Node:
         Clients aren't accepted yet. The HTTP port answers from here on, so probes can watch a slow start.
         """
         settings = self.settings
-        self._opened.push_async_callback(self._stop_listener)
+        self._opened.push_async_callback(self._stop.close_ports)
         self.addresses = self._ports.bind()
         self.listen_address = self.listener.ports[0].address
 
@@ -307,114 +283,22 @@ class Node:
 
         If the whole cluster stops, make its last upload instead. This takes at most `extra_stop_s`.
         """
-        if not self.lifecycle.is_in_service:
-            return
-
-        until_s = self.awake.monotonic() + self.extra_stop_s
-        try:
-            await self._prepare_stop(until_s)
-        except Exception:
-            logger.exception("the preparation of the stop has failed, so this node stops without it")
-        self._upload_limit_s = until_s - self.awake.monotonic()
-
-    async def _prepare_stop(self, until_s: float) -> None:
-        settings = self.settings
-        now_s = self.awake.monotonic
-        has_peers = len(self.image.nodes) > 1
-        if has_peers and settings.drain_on_stop_ms:
-            await self._drain_first(until_s - settings.store_stop_s)
-
-        self._majority.counts_this_node = False
-        while True:
-            if has_peers and not settings.is_given("drain.on.stop.ms"):
-                left_s = until_s - now_s()
-                await self._stopping().move_all(left_s / 2 if settings.store_stop_s else left_s)
-            if has_peers:
-                await self._stopping().mark()
-
-            if not (self._uploads_last and self._last_upload().is_due_for_cluster):
-                return
-            await self._last_upload().run(until_s - now_s())  # if a majority returns, the moves go on
-
-    async def _drain_first(self, until_s: float) -> None:
-        from walrusmq.broker.assembly.draining import Drain
-        from walrusmq.broker.partitions.controlled_shutdown import redirect_clients
-
-        if await Drain(self._parts, self.partitions).drain(until_s - self.awake.monotonic()):
-            self._majority.counts_this_node = False
-            await self._stopping().move_all(until_s - self.awake.monotonic(), is_drained=True)
-            await redirect_clients(self.led)
-        elif self._uploads_last and self.image.supports(Feature.LAST_UPLOADS):
-            await self._stopping().mark()
-            await self._stopping().wait_for_other_marks()
-
-    def _start_stopping(self) -> Stopping:
-        from walrusmq.broker.assembly.stopping import Stopping
-
-        stopping = Stopping(self._parts, self.partitions, self._majority)
-        self._opened.push_async_callback(stopping.stop)
-        return stopping
-
-    @property
-    def _uploads_last(self) -> bool:
-        return self.object_store is not None and bool(self.settings.store_stop_s) and self.lifecycle.is_in_service
-
-    def _start_last_upload(self) -> LastUpload:
-        from walrusmq.broker.assembly.last_upload import LastUpload
-
-        assert self.object_store is not None
-        last_upload = LastUpload(
-            self._parts,
-            store=self.object_store,
-            lease=self.store.resources.lease,
-            cluster=self.cluster,
-            majority=self._majority,
-            partitions=self.partitions,
-            coordinators=self._coordinators,
-        )
-        self._opened.push_async_callback(last_upload.stop)
-        return last_upload
-
-    def _last_upload_handlers(self) -> dict[type, PeerHandler]:
-        from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest
-
-        async def answer(request: LastUploadRequest, peer: object) -> object:
-            if not self.lifecycle.is_serving:
-                raise BrokerNotAvailable("it is starting or shutting down")
-            return await self._last_upload().answer(request)
-
-        return {LastUploadRequest: answer}
+        await self._stop.prepare()
 
     @property
     def extra_stop_s(self) -> float:
-        """How much longer than `MAX_STOP_S` it may take to `drain` and `stop`."""
-        settings = self.settings
-        if len(self.image.nodes) > 1 and not settings.is_given("drain.on.stop.ms"):
-            return STOPPING_S
-        return settings.drain_on_stop_ms / 1000 + settings.store_stop_s
+        """How much longer than three seconds it may take to `drain` and `stop`."""
+        return self._stop.budget.extra_s
 
     async def stop(self) -> None:
-        """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
+        """Stop accepting requests, finish those in progress, sync, and close everything, within three seconds.
 
         Storing the last records in an object store may take a few seconds more.
         If the disk doesn't answer in time, this returns with ``is_stuck`` set, and the data folder stays locked until
         the disk answers. To wait longer, call `stop` again. Nothing acknowledged is lost: the next start checks the
         logs.
         """
-        if self._shutdown is None:
-            self._shutdown = asyncio.get_running_loop().create_task(self._stop(), name="stop")
-        await asyncio.wait([self._shutdown], timeout=MAX_STOP_S + self.settings.store_stop_s)
-
-        self.is_stuck = not self._shutdown.done()
-        if not self.is_stuck:
-            return self._shutdown.result()
-
-        if (call := self.disk.slow_call) is None:
-            what = f"the shutdown has taken more than {MAX_STOP_S:g} s, though no call to the disk hangs (a busy CPU?)"
-        else:
-            what = f"the disk has blocked the shutdown for more than {MAX_STOP_S:g} s ({call.name} of {call.path})"
-        logger.error("%s: acknowledged records are safe, and the next start checks the rest", what)
-        return None
+        self.is_stuck = not await self._stop.shut_down()
 
     async def kill(self) -> None:
         """Stop like a killed process: send no responses, and notify no other node.
@@ -424,44 +308,6 @@ class Node:
         self.lifecycle.is_killed = True
         self._ports.abort()
         await self.stop()
-
-    async def _stop(self) -> None:
-        self.lifecycle.is_shutting_down = True
-        self._majority.counts_this_node = False
-        upload_s = max(0.0, min(self._upload_limit_s, self.settings.store_stop_s))
-        self.store.limit_stop(MAX_STOP_S * STOP_SYNCS_FRACTION + upload_s)
-        now_s = asyncio.get_running_loop().time
-        self._answer_until_s = now_s() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
-
-        # Move leadership while the node still serves, so that its responses can send clients to the new leaders.
-        if self.lifecycle.is_in_service and len(self.image.nodes) > 1:
-            await self._stopping().mark()
-            await self._stopping().move_active()
-
-        if self._uploads_last:
-            began_s = now_s()
-            await self._finish_uploads(upload_s)
-            self._answer_until_s += now_s() - began_s
-
-        self.lifecycle.is_serving = False
-        if self.gateway is not None:  # first, because its requests need the node's own port
-            await self.gateway.stop(self._answer_grace_s() / 2)
-        self.listener.stop_accepting()
-
-        # Answer the waiting fetches now, or they would use up the whole grace period.
-        self.services.fetches.end_waits()
-        await self._ports.dispatcher.finish(self._answer_grace_s())
-        if self._withdrawing is not None:
-            await self._withdrawing
-
-        await self._opened.aclose()
-        self._deadline_timer.stop()
-
-    async def _finish_uploads(self, limit_s: float) -> None:
-        async with contextlib.AsyncExitStack() as meanwhile:
-            if stopping := self._stopping.started:
-                await meanwhile.enter_async_context(stopping.moving_the_rest())
-            await self._last_upload().finish(limit_s)
 
     @property
     def node_id(self) -> int:
@@ -495,13 +341,9 @@ class Node:
 
     def _withdraw(self) -> None:
         """Stop serving clients, because this node was removed. It still votes in Raft until `_removal_confirmed`."""
-        if not self.lifecycle.is_serving:
-            return
-        logger.warning("%s", RemovedFromCluster(self.node_id))
-        self.lifecycle.is_serving = False
-        self.lifecycle.is_withdrawn = True
-        self.services.fetches.end_waits()
-        self._withdrawing = asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
+        if self.lifecycle.is_serving:
+            logger.warning("%s", RemovedFromCluster(self.node_id))
+            self._stop.withdraw()
 
     def disconnect_without_lease(self) -> None:
         """Disconnect all clients if the lease has expired, so that they look for the new leaders.
@@ -573,22 +415,3 @@ class Node:
             if self.lifecycle.is_serving:  # a change that is replayed at startup is not new
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
                 self.services.logins.credentials_changed(command.name, {credential.mechanism for credential in changed})
-
-    async def _stop_log(self) -> None:
-        is_killed = self.lifecycle.is_killed
-        # Rollovers and the end of the session both write to the metadata log, so it stops after them.
-        await self.rollovers.finish(0.0 if is_killed else ROLLOVERS_GRACE_S)
-        # If the whole cluster stops, the session's end would start failovers, which leave segments with fewer members.
-        ends_majority = self._stopping.started is not None and not self._majority.may_stay
-        if not (is_killed or ends_majority):
-            await self.cluster.end_session(LEAVE_TIMEOUT_S)
-        await self.cluster.registration.stop()
-        await self.log.stop()
-
-    async def _stop_listener(self) -> None:
-        await self.listener.stop(self._answer_grace_s())
-        await self._ports.stop_forwarding()
-
-    def _answer_grace_s(self) -> float:
-        """How much longer the shutdown waits for clients."""
-        return max(0.0, self._answer_until_s - asyncio.get_running_loop().time())

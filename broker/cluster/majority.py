@@ -9,15 +9,18 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
 
 
+def is_majority(node_ids: Set[int], voters: Set[int]) -> bool:
+    return len(voters & node_ids) > len(voters) // 2
+
+
 class Majority:
     """This node's view of the voters. The order of the stopping marks in the log decides whose stop ends a majority."""
 
     def __init__(self, parts: NodeParts, is_connected: Callable[[int], bool]) -> None:
         self._parts = parts
         self._image = parts.image
+        self._lifecycle = parts.lifecycle
         self._is_connected = is_connected
-        self.counts_this_node = True
-        """False once this node is sure to stop, even if the metadata doesn't say so."""
 
     def staying_nodes(self) -> set[int]:
         """The nodes that are live, connected, and not stopping."""
@@ -40,13 +43,13 @@ class Majority:
 
     def is_cluster_stopping(self) -> bool:
         """Whether nodes are stopping, and no majority stays without them."""
-        is_any_stopping = not self.counts_this_node or any(node.is_stopping for node in self._image.nodes.values())
+        nodes = self._image.nodes.values()
+        is_any_stopping = self._lifecycle.is_sure_to_stop or any(node.is_stopping for node in nodes)
         return is_any_stopping and not self.stays
 
     def _unmarked_nodes(self) -> set[int]:
         node_ids = {node.id for node in self._image.live_nodes if not node.is_stopping}
-        return node_ids if self.counts_this_node else node_ids - {self._parts.me.node_id}
+        return node_ids - {self._parts.me.node_id} if self._lifecycle.is_sure_to_stop else node_ids
 
     def _is_majority(self, node_ids: Set[int]) -> bool:
-        voters = self._parts.proposer.log.core.configuration.voters
-        return len(voters & node_ids) > len(voters) // 2
+        return is_majority(node_ids, self._parts.proposer.log.core.configuration.voters)

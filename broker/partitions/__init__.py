@@ -4,7 +4,7 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
 
 - Startup: ``found_segments`` updates the metadata after a restore. ``leases`` tracks the right to append.
 - Rollovers: ``rollovers`` performs them, and ``segment_offers`` answers for the next leader. They are started by
-  ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown``.
+  ``monitor``, ``requested_rollovers``, ``rebalancing`` and the node's stop.
 - After a leader change: ``batch_forwarder`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves``
   helps to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
   ``move_waits`` lets a request wait for the change.

@@ -27,10 +27,10 @@ assert kernel.GenerateConsoleCtrlEvent(0, 0)
 """
 #: A node gives up a stop after three seconds, which a busy machine can exceed.
 MORE_TIME = f"""
-from walrusmq.broker import node
+from walrusmq.broker.stopping import sequence
 from walrusmq.cli.dev import node_process
 from walrusmq.cli.serve import command as serve
-node.MAX_STOP_S = serve.MAX_STOP_S = node_process.STOP_TIMEOUT_S = node_process.START_TIMEOUT_S = {LIMIT_S}
+sequence.MAX_STOP_S = serve.MAX_STOP_S = node_process.STOP_TIMEOUT_S = node_process.START_TIMEOUT_S = {LIMIT_S}
 """
 
 pytestmark = pytest.mark.timeout(300)

@@ -6,6 +6,7 @@ import pytest
 from support.metadata.made_up_images import image_with
 
 from walrusmq.broker.cluster.majority import Majority
+from walrusmq.broker.lifecycle import Lifecycle, Phase
 
 
 def verdicts(voters=3, *, dead=(), stopping=(), cut_off=(), counts_itself=True):
@@ -16,9 +17,10 @@ def verdicts(voters=3, *, dead=(), stopping=(), cut_off=(), counts_itself=True):
 
     core = SimpleNamespace(configuration=SimpleNamespace(voters=set(range(1, voters + 1))))
     proposer = SimpleNamespace(log=SimpleNamespace(core=core))
-    parts = SimpleNamespace(image=image, me=SimpleNamespace(node_id=1), proposer=proposer)
+    lifecycle = Lifecycle()
+    lifecycle.advance(Phase.DRAINING if counts_itself else Phase.STOPPING)
+    parts = SimpleNamespace(image=image, lifecycle=lifecycle, me=SimpleNamespace(node_id=1), proposer=proposer)
     majority = Majority(parts, lambda node_id: node_id not in cut_off)
-    majority.counts_this_node = counts_itself
 
     holding = [name for name in ("is_connected", "may_stay", "stays") if getattr(majority, name)]
     return " ".join(holding + ["is_cluster_stopping"] * majority.is_cluster_stopping())

@@ -161,7 +161,7 @@ async def test_a_slow_stop_blames_the_disk_only_if_a_call_hangs(
                 await node.disk.examine()
             else:
                 node._opened.push_async_callback(may_end.wait)
-            stack.enter_context(patch("walrusmq.broker.node.MAX_STOP_S", 0.3))
+            stack.enter_context(patch("walrusmq.broker.stopping.sequence.MAX_STOP_S", 0.3))
             await node.stop()
             assert node.is_stuck
         may_end.set()

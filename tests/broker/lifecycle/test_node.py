@@ -21,9 +21,9 @@ from support.timing.cancelling import cancelled_at
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import read_all
 
-from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
+from walrusmq.broker.stopping import sequence
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.runtime.timing.waits import DEADLINE_GRAIN_S
@@ -178,7 +178,7 @@ async def test_a_restart_keeps_ids_and_data_and_gets_a_new_incarnation(tmp_path:
 
 
 async def test_a_stop_answers_requests_in_flight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_module, "STOP_GRACE_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "STOP_GRACE_S", PATIENCE_S)
     disk = CrashDisk(tmp_path)
     node = Node(settings(tmp_path), files=disk)
     await node.start()
@@ -213,7 +213,7 @@ async def test_a_stop_answers_waiting_fetches_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("large_responses")
 async def test_a_stop_gives_up_on_a_client_that_does_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_module, "STOP_GRACE_S", 0.2)
+    monkeypatch.setattr(sequence, "STOP_GRACE_S", 0.2)
 
     node = Node(settings(tmp_path))
     await node.start()

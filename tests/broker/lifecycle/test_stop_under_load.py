@@ -12,8 +12,8 @@ from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce,
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition, read_all
 
-from walrusmq.broker import node as node_module
 from walrusmq.broker.node import Node
+from walrusmq.broker.stopping import sequence
 from walrusmq.protocol.error_codes import ErrorCode
 
 STOPS = 5
@@ -72,8 +72,8 @@ class _Load:
 async def test_stops_under_load_lose_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(node_module, "STOP_GRACE_S", PATIENCE_S)
-    monkeypatch.setattr(node_module, "ROLLOVERS_GRACE_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "STOP_GRACE_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "ROLLOVERS_GRACE_S", PATIENCE_S)
     load = _Load()
     for _ in range(STOPS):
         node = Node(settings(tmp_path, monitor_check_ms=2))

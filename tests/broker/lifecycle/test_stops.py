@@ -19,10 +19,9 @@ from support.waiting import PATIENCE_S, until
 from support.wire.producing import put
 from support.wire.reading import read_all
 
-from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
-from walrusmq.broker.partitions import controlled_shutdown
+from walrusmq.broker.stopping import sequence
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -34,7 +33,7 @@ pytestmark = pytest.mark.slow
 async def test_a_stop_returns_on_a_hung_disk_but_keeps_the_folder_locked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(node_module, "MAX_STOP_S", 0.3)
+    monkeypatch.setattr(sequence, "MAX_STOP_S", 0.3)
 
     disk = CrashDisk(tmp_path)
     node = Node(settings(tmp_path), files=disk)
@@ -93,8 +92,8 @@ async def test_a_graceful_stop_causes_no_warnings_on_other_nodes(
 
 
 async def test_a_stopping_node_moves_its_active_partitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
-    monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
+    monkeypatch.setattr(sequence, "MOVE_ACTIVE_S", 10.0)
+    monkeypatch.setattr(sequence, "MAX_STOP_S", 30.0)
 
     async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
@@ -108,7 +107,7 @@ async def test_a_stopping_node_moves_its_active_partitions(tmp_path: Path, monke
 
 
 async def test_a_stop_syncs_many_logs_concurrently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
+    monkeypatch.setattr(sequence, "MAX_STOP_S", 30.0)
     files, logs, in_pairs = CountedFiles(), 32, threading.Barrier(2, timeout=PATIENCE_S)
 
     def sync(_: int) -> None:
@@ -124,7 +123,7 @@ async def test_a_stop_syncs_many_logs_concurrently(tmp_path: Path, monkeypatch: 
 
 
 async def test_a_stop_leaves_slow_removals_to_the_next_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
+    monkeypatch.setattr(sequence, "MAX_STOP_S", 30.0)
     monkeypatch.setattr("walrusmq.segments.folders.STOP_REMOVALS_S", 0.0)
     is_stopping = threading.Event()
 

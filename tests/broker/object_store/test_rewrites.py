@@ -239,11 +239,11 @@ async def test_originals_stand_in_for_rewrites_but_not_for_new_segments(tmp_path
             await write_segment(node, **values)
             await compacted(node)
         assert node.object_store.has_all_originals(key)
-        assert await node._last_upload()._find_unrestorable() == []
+        assert await node._stop.last_upload()._find_unrestorable() == []
 
         await write_segment(node, new=b"3")
         assert not node.object_store.has_all_originals(key)
-        assert await node._last_upload()._find_unrestorable() == ["t-0"]
+        assert await node._stop.last_upload()._find_unrestorable() == ["t-0"]
 
 
 async def test_a_last_upload_doesnt_wait_until_rewrites_are_due(tmp_path):

@@ -11,15 +11,15 @@ from support.disks.crash_disk import CrashDisk
 from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.broker import node
-from walrusmq.broker.assembly import stopping
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
+from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import CreateTopic, Drop, NewPartition, RemoveNode
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.partitions import controlled_shutdown, moves
+from walrusmq.broker.partitions import moves
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.replication import drops
 from walrusmq.broker.replication.failover_end import End, Members
+from walrusmq.broker.stopping import controlled_shutdown, partition_mover, sequence
 from walrusmq.protocol.errors import ErrorCode, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Answer
 from walrusmq.segments.log.partition_folder import LOG
@@ -28,9 +28,9 @@ from walrusmq.segments.log_config import LogConfig
 
 @pytest.fixture(autouse=True)
 def patient_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "STOPPING_S", PATIENCE_S)
-    monkeypatch.setattr(stopping, "DROPS_S", PATIENCE_S)
-    monkeypatch.setattr(controlled_shutdown, "ROUND_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "STOPPING_S", PATIENCE_S)
+    monkeypatch.setattr(controlled_shutdown, "DROPS_S", PATIENCE_S)
+    monkeypatch.setattr(partition_mover, "ROUND_S", PATIENCE_S)
 
 
 @pytest.mark.slow
@@ -165,8 +165,8 @@ async def test_a_node_stops_at_once_if_it_is_told_to_or_may_be_rolled_back(
 
 @pytest.mark.slow
 async def test_a_node_stops_when_its_time_is_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
-    monkeypatch.setattr(node, "STOPPING_S", 0.2)
-    monkeypatch.setattr(controlled_shutdown.PartitionMover, "_move_in_rounds", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(sequence, "STOPPING_S", 0.2)
+    monkeypatch.setattr(partition_mover.PartitionMover, "_move_in_rounds", lambda *_: asyncio.Event().wait())
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(3, 1, 2)
         await nodes[3].drain()
@@ -282,7 +282,7 @@ async def test_a_leader_drops_only_absent_followers_and_only_while_enough_member
         assert planned(third_lags, third_is_gone, second_stops) is None
 
         assert planned(second_stops, (leader.image, "feature_level", 8)) is None
-        assert planned(second_stops, (leader.lifecycle, "is_shutting_down", True)) is None
+        assert planned(second_stops, (leader.lifecycle, "phase", Phase.SHUTTING_DOWN)) is None
         assert planned(second_stops, (moves.Moves, "may_strand_readers", lambda *_: True)) is None
 
 

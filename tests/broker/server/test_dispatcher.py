@@ -147,7 +147,7 @@ async def test_a_too_new_api_versions_request_gets_the_supported_range_in_versio
 async def test_a_stop_waits_for_handlers_and_cancels_them_after_the_grace_period(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("walrusmq.broker.node.STOP_GRACE_S", 0.2)
+    monkeypatch.setattr("walrusmq.broker.stopping.sequence.STOP_GRACE_S", 0.2)
 
     may_go_on = asyncio.Event()
     ended: list[str] = []

@@ -32,6 +32,7 @@ from support.wire.wire_sharer import (
 from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq import Admin, Producer
+from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.node import Node
 from walrusmq.broker.shares import led_queue, sessions
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
@@ -514,7 +515,7 @@ async def test_a_node_that_shuts_down_neither_retries_a_write_nor_loads_a_queue(
         await member.take(1)
         with monkeypatch.context() as patch:
             tries = refuse_writes(node, patch)
-            patch.setattr(node.lifecycle, "is_shutting_down", True)
+            patch.setattr(node.lifecycle, "phase", Phase.SHUTTING_DOWN)
             assert await member.acknowledge((0, 0, ACCEPT)) == ErrorCode.REQUEST_TIMED_OUT
             assert len(tries) == 1
 

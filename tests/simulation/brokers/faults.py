@@ -16,7 +16,8 @@ from simulation.events import US_PER_MS, US_PER_S
 
 from walrusmq.broker.metadata.commands import DropFollowers
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.node import STOPPING_S, Node
+from walrusmq.broker.node import Node
+from walrusmq.broker.stopping.sequence import STOPPING_S
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 
 if TYPE_CHECKING:

@@ -19,9 +19,9 @@ from simulation.brokers.world import STARTS
 from simulation.events import US_PER_S
 from simulation.violations import Violation
 
-from walrusmq.broker.assembly.last_upload import EVERYTHING, TRANSACTIONS
 from walrusmq.broker.metadata.members import usual_min_insync
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.stopping.last_upload import EVERYTHING, TRANSACTIONS
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -322,7 +322,7 @@ class StopMistake(NamedTuple):
     edit: Edit
 
 
-LAST_UPLOAD = "broker.assembly.last_upload:LastUpload"
+LAST_UPLOAD = "broker.stopping.last_upload:LastUpload"
 STOP_MISTAKES = (
     StopMistake(
         "a node takes records during its last snapshot",

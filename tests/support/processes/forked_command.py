@@ -19,7 +19,7 @@ from pathlib import Path
 
 from support.waiting import PATIENCE_S
 
-from walrusmq.broker import node
+from walrusmq.broker.stopping import sequence
 from walrusmq.cli import main
 from walrusmq.cli.serve import command as serve
 
@@ -86,7 +86,7 @@ def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path,
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)
-    node.MAX_STOP_S, serve.MAX_STOP_S = PATIENCE_S, PATIENCE_S + 1  # the machine may be busy
+    sequence.MAX_STOP_S, serve.MAX_STOP_S = PATIENCE_S, PATIENCE_S + 1  # the machine may be busy
     if prepare is not None:
         prepare()
     sys.exit(main(arguments))

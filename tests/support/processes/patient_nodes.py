@@ -13,9 +13,9 @@ from pathlib import Path
 from support.processes.clusters import ClusterOfProcesses, cluster
 from support.processes.frequent_snapshots import snapshot_often
 
-from walrusmq.broker import node
 from walrusmq.broker.cluster import applied_everywhere, node_status, peer_calls
 from walrusmq.broker.partitions import earlier_batches, rollovers
+from walrusmq.broker.stopping import sequence
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.transport.limits import TransportTimes
 
@@ -31,7 +31,7 @@ def be_patient() -> None:
         (TransportTimes.__init__.__kwdefaults__, {"control_silence_ms": STALL_MS, "replication_silence_ms": STALL_MS}),
         (vars(applied_everywhere), {"TIMEOUT_MS": STALL_MS, "CALL_TIMEOUT_MS": STALL_MS}),
         (vars(earlier_batches), {"TIMEOUT_MS": STALL_MS}),
-        (vars(node), {"LEAVE_TIMEOUT_S": STALL_S}),
+        (vars(sequence), {"LEAVE_TIMEOUT_S": STALL_S}),
         (vars(node_status), {"TIMEOUT_MS": STALL_MS}),
         (vars(peer_calls), {"CALL_TIMEOUT_MS": STALL_MS}),
         (vars(rollovers), {"OFFER_TIMEOUT_MS": STALL_MS}),

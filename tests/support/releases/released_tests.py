@@ -18,6 +18,13 @@ from support.processes.pages import ROOT
 from support.releases.last_release import SOURCE_FOLDERS, last_release
 
 PUBLIC = "tests/client tests/testing tests/cli"
+TIME_LIMIT_PATCHES = (
+    "tests/support/processes/forked_command.py",
+    "tests/support/processes/patient_nodes.py",
+    "tests/support/timing/futile_waits.py",
+    "tests/support/timing/more_time.py",
+)
+"""These files name the node's private time limits, and assert nothing about behaviour. So today's are used."""
 
 
 def main(arguments: list[str]) -> int:
@@ -32,6 +39,8 @@ def main(arguments: list[str]) -> int:
         for name in SOURCE_FOLDERS:
             shutil.rmtree(Path(folder, name))
             Path(folder, name).symlink_to(ROOT / name)
+        for name in TIME_LIMIT_PATCHES:
+            shutil.copy(ROOT / name, Path(folder, name))
 
         left_out = [f"--deselect={test}" if "::" in test else f"--ignore={test}" for test in changed]
         command = [sys.executable, "-m", "pytest", "-q", "-ra", "-o", f"testpaths={PUBLIC}", *left_out, *arguments]

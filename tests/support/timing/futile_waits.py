@@ -43,20 +43,20 @@ nobody_calls = ShortWaits({"walrusmq.broker.cluster.founding.LOCAL_WAIT_S": 0.0}
 
 no_clients_left = ShortWaits(
     {
-        "walrusmq.broker.partitions.controlled_shutdown.FORWARD_S": 0.0,
-        "walrusmq.broker.partitions.controlled_shutdown.REDIRECT_S": 0.0,
-        "walrusmq.broker.assembly.stopping.STOPPING_TOGETHER_S": 0.0,
+        "walrusmq.broker.stopping.partition_mover.FORWARD_S": 0.0,
+        "walrusmq.broker.stopping.partition_mover.REDIRECT_S": 0.0,
+        "walrusmq.broker.stopping.controlled_shutdown.STOPPING_TOGETHER_S": 0.0,
     }
 )
 """For the end of a cluster, whose nodes would go on serving while their clients move."""
 
 no_majority_left = ShortWaits(
     {
-        "walrusmq.broker.partitions.controlled_shutdown.ROLLOVERS_S": MOMENT_S,
-        "walrusmq.broker.assembly.stopping.MARK_S": MOMENT_S,
-        "walrusmq.broker.assembly.last_upload.QUIET_S": MOMENT_S,
-        "walrusmq.broker.node.ROLLOVERS_GRACE_S": MOMENT_S,
-        "walrusmq.broker.node.LEAVE_TIMEOUT_S": MOMENT_S,
+        "walrusmq.broker.stopping.sequence.MOVE_ACTIVE_S": MOMENT_S,
+        "walrusmq.broker.stopping.sequence.MARK_S": MOMENT_S,
+        "walrusmq.broker.stopping.last_upload.QUIET_S": MOMENT_S,
+        "walrusmq.broker.stopping.sequence.ROLLOVERS_GRACE_S": MOMENT_S,
+        "walrusmq.broker.stopping.sequence.LEAVE_TIMEOUT_S": MOMENT_S,
         "walrusmq.broker.settings.store_settings.STORE_STOP_S": LAST_SNAPSHOT_S + MOMENT_S,
     }
 )

@@ -11,7 +11,7 @@ MORE_TIME = {
     "walrusmq.segments.leader.partition.SLOW_WRITE_S": math.inf,
     "walrusmq.segments.follower.follower_log.SLOW_WRITE_S": math.inf,
     # On a busy machine, a stop can take longer than a node waits for it.
-    "walrusmq.broker.node.MAX_STOP_S": PATIENCE_S,
+    "walrusmq.broker.stopping.sequence.MAX_STOP_S": PATIENCE_S,
 }
 
 

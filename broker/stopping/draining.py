@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Set
 
+from walrusmq.broker.cluster.majority import is_majority
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
@@ -20,8 +21,8 @@ from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
-from walrusmq.broker.partitions.controlled_shutdown import PartitionMover
 from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S
+from walrusmq.broker.stopping.partition_mover import PartitionMover
 from walrusmq.runtime.disk.disk_space import FULL_BYTES
 from walrusmq.runtime.limits.log_budget import LogInterval
 from walrusmq.runtime.text.plurals import counted
@@ -43,8 +44,7 @@ def is_vote_needed(node_id: int, voters: Set[int], staying: Set[int]) -> bool:
 
     This is false with only one or two voters: the rest could never be a majority, so waiting wouldn't help.
     """
-    majority = len(voters) // 2 + 1
-    return node_id in voters and len(voters & staying) < majority <= len(voters) - 1
+    return node_id in voters and not is_majority(staying, voters) and is_majority(voters - {node_id}, voters)
 
 
 def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterImage, config_of: ConfigOf) -> Steps[int]:

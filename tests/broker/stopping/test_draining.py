@@ -13,8 +13,7 @@ from support.nodes.replicated_topic import replicated_topic
 from support.timing.clocks import pausable
 from support.waiting import until
 
-from walrusmq.broker.assembly import draining
-from walrusmq.broker.partitions import controlled_shutdown
+from walrusmq.broker.stopping import draining, partition_mover
 from walrusmq.runtime.disk import disk_space
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -114,7 +113,7 @@ async def test_a_drain_towards_full_disks_seals_little_and_admits_its_failure(
     tmp_path: Path, monkeypatch, caplog
 ) -> None:
     caplog.set_level(logging.INFO, "walrusmq")
-    monkeypatch.setattr(controlled_shutdown, "FIRST_PAUSE_S", 0.05)
+    monkeypatch.setattr(partition_mover, "FIRST_PAUSE_S", 0.05)
     monkeypatch.setattr(draining, "MOVE_TIMEOUT_S", 1)
     async with replicated_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(3, 1, 2, partitions=8)
@@ -152,6 +151,6 @@ async def test_a_drain_without_a_taker_neither_waits_nor_seals(tmp_path: Path, m
     monkeypatch.setattr(draining, "MOVE_TIMEOUT_S", 3600)
     async with replicated_topic(tmp_path, 2, **SETTINGS) as nodes:
         await nodes.create(2, 1)
-        monkeypatch.setattr(controlled_shutdown, "willing_nodes", lambda _: [2])
+        monkeypatch.setattr(partition_mover, "willing_nodes", lambda _: [2])
         await until(asyncio.create_task(nodes[2].drain()).done)
         assert nodes.partition().open.id == 1

@@ -12,14 +12,13 @@ from support.nodes.replicated_topic import replicated_topic
 from support.timing.futile_waits import no_clients_left
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.broker import node as node_module
-from walrusmq.broker.assembly import stopping
-from walrusmq.broker.assembly.draining import Drain
 from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
+from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, RolloverSegment, SetConfigs
-from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
+from walrusmq.broker.stopping import partition_mover, sequence
+from walrusmq.broker.stopping.draining import Drain
 from walrusmq.protocol.errors import CorruptMessage, KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -29,15 +28,15 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 @pytest.fixture(autouse=True)
 def patient_stops(monkeypatch):
-    monkeypatch.setattr(node_module, "STOPPING_S", PATIENCE_S)
-    monkeypatch.setattr(stopping, "MARK_S", PATIENCE_S)
-    monkeypatch.setattr(controlled_shutdown, "ROUND_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "STOPPING_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "MARK_S", PATIENCE_S)
+    monkeypatch.setattr(partition_mover, "ROUND_S", PATIENCE_S)
     with no_clients_left():
         yield
 
 
 async def test_the_partitions_that_were_written_last_move_first_and_clients_are_redirected(tmp_path, monkeypatch):
-    monkeypatch.setattr(controlled_shutdown, "SMALLEST_ROUND", 1)
+    monkeypatch.setattr(partition_mover, "SMALLEST_ROUND", 1)
     async with replicated_topic(tmp_path, 2) as nodes:
         await nodes.create(2, 1, partitions=3)
         async with await Wire.to(nodes[2]) as wire:
@@ -87,7 +86,7 @@ async def test_a_node_that_exits_first_stays_a_member_until_a_majority_is_back(t
     async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(3, 1, 2)
         await nodes.put(b"a")
-        await asyncio.gather(*(nodes[node_id]._stopping().mark() for node_id in (2, 3)))
+        await asyncio.gather(*(nodes[node_id]._stop.controlled().mark(PATIENCE_S) for node_id in (2, 3)))
         await nodes.kill(3)
         await until(lambda: not any(node.image.is_live(3) for node in nodes.values()))
 
@@ -110,7 +109,7 @@ async def test_a_follower_that_vanishes_unmarked_stays_a_member_until_a_majority
         partition = leader.led.get("t", 0)
 
         with monkeypatch.context() as patch:
-            patch.setattr(leader._majority, "counts_this_node", False)
+            patch.setattr(leader.lifecycle, "phase", Phase.STOPPING)
             patch.setattr(leader.cluster, "has_stream", lambda node_id: node_id != 3)
             partition.followers.lose(3)
             replication.stream.on_lost(partition, 3)
@@ -197,15 +196,15 @@ async def test_a_node_that_shuts_down_never_leads_and_follows_only_as_a_last_res
                 return await accept_offer(node._parts, node.store, offer)
 
         assert await may_lead()
-        assert not await may_lead(is_shutting_down=True, is_cluster_stopping=lambda: True)
+        assert not await may_lead(phase=Phase.SHUTTING_DOWN, is_cluster_stopping=lambda: True)
         with pytest.raises(NotLeaderOrFollower):
-            await may_lead(is_shutting_down=True)
+            await may_lead(phase=Phase.SHUTTING_DOWN)
 
-        await node._stopping().mark()
+        await node._stop.controlled().mark(PATIENCE_S)
         assert not await may_lead()
-        assert not await may_lead(is_shutting_down=True)
+        assert not await may_lead(phase=Phase.SHUTTING_DOWN)
         with pytest.raises(NotLeaderOrFollower):
-            await may_lead(is_shutting_down=True, is_killed=True)
+            await may_lead(phase=Phase.SHUTTING_DOWN, is_killed=True)
 
 
 @pytest.mark.parametrize(
@@ -214,8 +213,8 @@ async def test_a_node_that_shuts_down_never_leads_and_follows_only_as_a_last_res
 async def test_a_node_waits_to_be_dropped_only_where_the_others_are_enough(tmp_path, assigned, needed, count):
     async with replicated_topic(tmp_path, 2) as nodes:
         await nodes.create(*assigned, min_insync_replicas=str(needed))
-        nodes[2]._majority.counts_this_node = False
-        assert run_to_end(nodes[2]._stopping()._count_followed()) == count
+        nodes[2].lifecycle.advance(Phase.STOPPING)
+        assert run_to_end(nodes[2]._stop.controlled()._count_followed()) == count
 
 
 @pytest.mark.parametrize(("given", "leader"), [({}, 2), ({"drain_on_stop_ms": "1h"}, 1)])
@@ -230,12 +229,12 @@ async def test_only_a_drain_moves_a_pinned_partition(tmp_path, given, leader):
 
 async def test_a_drain_that_began_without_a_taker_moves_once_one_has_come(tmp_path, monkeypatch):
     takers = []
-    monkeypatch.setattr(controlled_shutdown, "willing_nodes", lambda _: takers)
+    monkeypatch.setattr(partition_mover, "willing_nodes", lambda _: takers)
 
     async def bring_taker(_):
         takers.append(1)
 
-    monkeypatch.setattr("walrusmq.broker.assembly.draining.Drain._why_still_needed", bring_taker)
+    monkeypatch.setattr("walrusmq.broker.stopping.draining.Drain._why_still_needed", bring_taker)
     async with replicated_topic(tmp_path, 2, drain_on_stop_ms="1h") as nodes:
         await nodes.create(2, walrus_rotation="off")
         await nodes[2].drain()
@@ -243,31 +242,30 @@ async def test_a_drain_that_began_without_a_taker_moves_once_one_has_come(tmp_pa
 
 
 async def test_no_further_round_of_moves_begins_once_the_cluster_stops(tmp_path, monkeypatch):
-    monkeypatch.setattr(controlled_shutdown, "SMALLEST_ROUND", 1)
+    monkeypatch.setattr(partition_mover, "SMALLEST_ROUND", 1)
     async with replicated_topic(tmp_path, 2) as nodes:
         await nodes.create(2, partitions=3)
         node = nodes[2]
         monkeypatch.setattr(node.lifecycle, "is_cluster_stopping", lambda: node.image.led_counts[2] < 3)
 
-        await node._stopping()._mover.move(lambda _: True, spread_s=3600)
+        await node._stop.controlled()._mover.move(lambda _: True, spread_s=3600)
         assert sorted(nodes.partition(index).open.id for index in range(3)) == [1, 1, 2]
 
 
-async def test_a_node_waits_for_other_marks_only_while_all_drain_and_a_majority_stays(tmp_path, monkeypatch):
-    monkeypatch.setattr(stopping, "OTHER_MARKS_S", 2 * PATIENCE_S)
+async def test_a_node_waits_for_other_marks_only_while_all_drain_and_a_majority_stays(tmp_path):
     async with replicated_topic(tmp_path) as nodes, asyncio.timeout(PATIENCE_S):
-        first = nodes[1]._stopping()
-        await first.mark()
-        await first.wait_for_other_marks()
+        first = nodes[1]._stop.controlled()
+        await first.mark(PATIENCE_S)
+        await first.wait_for_other_marks(2 * PATIENCE_S)
 
         draining = [NamedValue(name="node.draining", value="true")]
         await nodes[1].proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=draining))
-        await until(lambda: nodes[1]._majority.stays)
-        waiting = asyncio.create_task(first.wait_for_other_marks())
+        await until(lambda: nodes[1]._stop.majority.stays)
+        waiting = asyncio.create_task(first.wait_for_other_marks(2 * PATIENCE_S))
         await asyncio.sleep(0)
         assert not waiting.done()
 
-        await nodes[2]._stopping().mark()
+        await nodes[2]._stop.controlled().mark(PATIENCE_S)
         await waiting
 
 
@@ -287,7 +285,7 @@ async def test_a_node_waits_to_be_dropped_only_while_the_leaders_make_progress(t
         return counts.pop(0)
 
     async with replicated_topic(tmp_path, 2) as nodes:
-        stop = nodes[2]._stopping()
+        stop = nodes[2]._stop.controlled()
         with monkeypatch.context() as patch:
             patch.setattr(stop, "_count_followed", count_followed)
             patch.setattr(nodes[2].rollovers, "scaled_timeout_s", lambda _: -1)
@@ -298,12 +296,12 @@ async def test_a_node_waits_to_be_dropped_only_while_the_leaders_make_progress(t
 
 @pytest.mark.traceback
 async def test_a_stop_goes_on_if_its_preparation_fails_and_needs_none_afterwards(tmp_path, monkeypatch, caplog):
-    async def fail(_):
+    async def fail():
         raise RuntimeError("a bug")
 
     async with replicated_topic(tmp_path, 1) as nodes:
         node = nodes.pop(1)
-        monkeypatch.setattr(node, "_prepare_stop", fail)
+        monkeypatch.setattr(node._stop, "_prepare", fail)
         await node.drain()
         await node.stop()
         await node.drain()
@@ -316,7 +314,7 @@ async def test_a_drain_ends_when_its_node_goes_out_of_service(tmp_path, monkeypa
     async with replicated_topic(tmp_path, 2) as nodes:
         node = nodes.pop(2)
         draining = asyncio.create_task(Drain(node._parts, node.partitions).drain(PATIENCE_S))
-        monkeypatch.setattr("walrusmq.broker.assembly.draining.NO_MAJORITY_S", 2 * PATIENCE_S)
+        monkeypatch.setattr("walrusmq.broker.stopping.draining.NO_MAJORITY_S", 2 * PATIENCE_S)
         await node.stop()
 
         assert not await draining
@@ -327,7 +325,7 @@ async def test_a_stop_is_recorded_once(tmp_path):
     async with replicated_topic(tmp_path, 2) as nodes:
         commands = []
         nodes[2].image.subscribe(lambda change: commands.append(type(change.command).__name__))
-        stop = nodes[2]._stopping()
+        stop = nodes[2]._stop.controlled()
         stop._begin_marking()
         stop._begin_marking()
 
@@ -342,7 +340,7 @@ async def test_a_partition_that_has_moved_before_its_turn_isnt_moved_again(tmp_p
         await nodes[2].drain()
         await until(lambda: partition.is_gone)
 
-        await nodes[2]._stopping()._mover._move_in_rounds([partition], 0)
+        await nodes[2]._stop.controlled()._mover._move_in_rounds([partition], 0)
         assert (nodes.partition().open.id, nodes.partition().open.leader) == (2, 1)
 
 
@@ -368,7 +366,7 @@ async def test_a_node_that_shuts_down_begins_no_measurements(tmp_path, monkeypat
     async with replicated_topic(tmp_path, 1) as nodes:
         monitoring = nodes[1].monitoring
         with monkeypatch.context() as patch:
-            patch.setattr(nodes[1].lifecycle, "is_shutting_down", True)
+            patch.setattr(nodes[1].lifecycle, "phase", Phase.SHUTTING_DOWN)
             await monitoring._before_scrape()
         assert monitoring._totals.started is None
 
@@ -390,6 +388,6 @@ async def test_a_failed_registration_is_fatal_unless_the_node_shuts_down(tmp_pat
             with monkeypatch.context() as patch:
                 patch.setattr(node.cluster.registration, "register", fail)
                 patch.setattr(node.lifecycle, "fail", failures.append)
-                patch.setattr(node.lifecycle, "is_shutting_down", is_shutting_down)
+                patch.setattr(node.lifecycle, "phase", Phase.SHUTTING_DOWN if is_shutting_down else Phase.RUNNING)
                 await node.cluster.registration._renew()
             assert failures == expected

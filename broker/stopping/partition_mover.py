@@ -29,8 +29,6 @@ ROUND_S = 2.0
 FIRST_PAUSE_S = 0.25
 LONGEST_PAUSE_S = 4.0
 """The pauses between the attempts to move a partition, while the other nodes take none."""
-ROLLOVERS_S = 0.25
-"""The time limit for moving partitions during the shutdown itself. The rest stay."""
 FORWARD_S = 0.25
 """How long this node still forwards requests. Meanwhile the new leader of a partition of ``__consumer_offsets`` copies
 the segments that it lacks."""
@@ -111,10 +109,10 @@ class PartitionMover:
 
             await self._move_in_rounds(partitions, paced_until_s)
 
-    async def move_active(self) -> None:
-        """Move the partitions that are in use, within `ROLLOVERS_S`, and send their clients after them."""
+    async def move_active(self, limit_s: float) -> None:
+        """Move the partitions that are in use, within the limit, and send their clients after them."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(ROLLOVERS_S):
+            async with asyncio.timeout(limit_s):
                 await self.move(is_in_use, spread_s=0)
         await redirect_clients(self._led)
 

@@ -14,15 +14,16 @@ from support.wire.group_members import commit, committed, loaded, make_coordinat
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.partitions import controlled_shutdown, rollovers
+from walrusmq.broker.partitions import rollovers
+from walrusmq.broker.stopping import partition_mover, sequence
 
 
 async def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
-    monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
-    monkeypatch.setattr(controlled_shutdown, "REDIRECT_S", 2.0)
+    monkeypatch.setattr(sequence, "MOVE_ACTIVE_S", 10.0)
+    monkeypatch.setattr(partition_mover, "REDIRECT_S", 2.0)
 
     async with three_nodes(tmp_path, offsets_topic_num_partitions=1, offsets_topic_replication_factor=1) as nodes:
         async with await Wire.to(nodes[0]) as wire:
@@ -79,4 +80,4 @@ async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_
     ],
 )
 def test_moves_rest_while_there_is_time_and_hurry_when_it_is_short(partitions, took_s, left_s, plan) -> None:
-    assert controlled_shutdown.plan_round(partitions, took_s, left_s) == pytest.approx(plan)
+    assert partition_mover.plan_round(partitions, took_s, left_s) == pytest.approx(plan)

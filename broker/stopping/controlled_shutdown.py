@@ -19,8 +19,8 @@ from walrusmq.broker.metadata.members import is_draining, min_insync
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
-from walrusmq.broker.partitions.controlled_shutdown import PartitionMover, is_in_use, may_move, redirect_clients
 from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S
+from walrusmq.broker.stopping.partition_mover import PartitionMover, is_in_use, may_move, redirect_clients
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.work.tasks import Tasks, first_of
@@ -28,11 +28,7 @@ from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.node")
 
-MARK_S = 0.4
-"""How long a node waits for its mark if it has nothing else to do. It keeps trying afterwards."""
 MARK_AGAIN_S = 0.05
-OTHER_MARKS_S = 1.0
-"""How long a node waits for the marks of nodes that were told to stop with it."""
 DROPS_CHECK_S = 0.1
 DROPS_S = 2.0
 """How long the node waits for the next drop."""
@@ -40,8 +36,8 @@ QUICK_CHECK_S = 0.01
 """How soon a node notices that the whole cluster stops."""
 
 
-class Stopping:
-    """One node's stop. It exists from the moment when the node no longer counts on staying."""
+class ControlledShutdown:
+    """It exists from the moment when the node no longer counts on staying."""
 
     def __init__(self, parts: NodeParts, partitions: PartitionServices, majority: Majority) -> None:
         self._parts = parts
@@ -57,15 +53,15 @@ class Stopping:
     async def stop(self) -> None:
         await self._marking.end()
 
-    async def mark(self) -> None:
-        """Tell the others of this stop, if they can hear it.
+    async def mark(self, limit_s: float) -> None:
+        """Tell the others of this stop, if they can hear it. After the limit, this goes on in the background.
 
         An older node would take this node out of its segments, even if the whole cluster stops. So it isn't told.
         """
         if self._image.supports(Feature.LAST_UPLOADS) and not (self._marking or self._parts.proposer.log.is_alone):
             self._begin_marking()
             with suppress(TimeoutError):
-                async with self._parts.awake.timeout(MARK_S):
+                async with self._parts.awake.timeout(limit_s):
                     await first_of(self._marking.wait(), _wait_while(lambda: self._majority.is_connected))
 
     def _begin_marking(self) -> None:
@@ -96,14 +92,14 @@ class Stopping:
                 self._obstacle,
             )
 
-    async def move_active(self) -> None:
+    async def move_active(self, limit_s: float) -> None:
         """Move the partitions that are in use, for a moment only."""
         if not (self._majority.may_stay and await self._mover.find(is_in_use)):
             return
 
         await self._wait_for_other_signals()
         if self._majority.stays:
-            await self._mover.move_active()
+            await self._mover.move_active(limit_s)
 
     @asynccontextmanager
     async def moving_the_rest(self) -> AsyncIterator[None]:
@@ -117,14 +113,14 @@ class Stopping:
         finally:
             await moving.end()
 
-    async def wait_for_other_marks(self) -> None:
+    async def wait_for_other_marks(self, limit_s: float) -> None:
         """If all nodes are draining, the whole cluster is about to stop, and its last upload needs this node."""
 
         def are_marks_due() -> bool:
             return self._majority.stays and all(is_draining(self._image, node.id) for node in self._image.live_nodes)
 
         with suppress(TimeoutError):
-            async with self._parts.awake.timeout(OTHER_MARKS_S):
+            async with self._parts.awake.timeout(limit_s):
                 await _wait_while(are_marks_due)
 
     def _can_others_go_on(self) -> bool:

@@ -13,8 +13,6 @@ from support.timing.futile_waits import no_clients_left
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Producer
-from walrusmq.broker import node as node_module
-from walrusmq.broker.assembly import last_upload
 from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store import backlog, snapshots
@@ -22,10 +20,10 @@ from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot
 from walrusmq.broker.object_store.tails import Tails
-from walrusmq.broker.partitions import controlled_shutdown
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings import store_settings
 from walrusmq.broker.settings.store_settings import RestoreUrl
+from walrusmq.broker.stopping import last_upload, partition_mover, sequence
 from walrusmq.cli.storage import store as store_command
 from walrusmq.protocol.errors import BrokerNotAvailable, ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, Step
@@ -37,7 +35,7 @@ ALARM = "keep the disks: a restore from the object store may lack the latest rec
 
 @pytest.fixture(autouse=True)
 def patient_stops(monkeypatch):
-    monkeypatch.setattr(node_module, "STOPPING_S", PATIENCE_S)
+    monkeypatch.setattr(sequence, "STOPPING_S", PATIENCE_S)
     monkeypatch.setattr(store_settings, "STORE_STOP_S", PATIENCE_S)
     monkeypatch.setattr(last_upload, "ANSWER_S", PATIENCE_S)
     monkeypatch.setattr(last_upload, "NOTICE_S", PATIENCE_S)
@@ -126,7 +124,7 @@ async def test_a_pause_ends_if_the_stopping_node_never_exits(tmp_path):
         await nodes[1].drain()
         assert nodes[2].store.resources.lease.is_paused
 
-        nodes[2]._last_upload()._paused_until_s = 0
+        nodes[2]._stop.last_upload()._paused_until_s = 0
         await until(lambda: not nodes[2].store.resources.lease.is_paused)
 
 
@@ -229,7 +227,7 @@ async def test_a_committed_transactions_markers_are_awaited(tmp_path, monkeypatc
         stop = asyncio.create_task(terminate(nodes, 1))
         (partition,) = node.image.topics_by_name["t"].partitions
         await until(lambda: partition.tails)
-        found = await node._last_upload()._run_round(last_upload.Scope.CLUSTER)
+        found = await node._stop.last_upload()._run_round(last_upload.Scope.CLUSTER)
         assert (found.names, found.is_busy) == ({last_upload.TRANSACTIONS}, True)
 
         send_due(*held)
@@ -253,7 +251,7 @@ async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_pat
         await nodes.put(b"a")
 
         stop = asyncio.create_task(terminate(nodes, 1))
-        await until(lambda: voter._last_upload().is_over)
+        await until(lambda: voter._stop.last_upload().is_over)
         assert not slow.store.resources.lease.is_paused  # an older node wouldn't understand the request
 
         await terminate(nodes, 2)
@@ -268,9 +266,9 @@ async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_pat
 
 @pytest.mark.slow
 async def test_a_partition_that_had_no_time_to_move_doesnt_wait_for_the_last_upload(tmp_path, monkeypatch):
-    monkeypatch.setattr("walrusmq.broker.assembly.stopping.MARK_S", PATIENCE_S)
-    monkeypatch.setattr(controlled_shutdown, "IN_USE_MS", 3_600_000)
-    monkeypatch.setattr(controlled_shutdown.PartitionMover, "move_active", lambda _: asyncio.sleep(0))
+    monkeypatch.setattr("walrusmq.broker.stopping.sequence.MARK_S", PATIENCE_S)
+    monkeypatch.setattr(partition_mover, "IN_USE_MS", 3_600_000)
+    monkeypatch.setattr(partition_mover.PartitionMover, "move_active", lambda *_: asyncio.sleep(0))
     async with stored_cluster(tmp_path, 3, drain_on_stop_ms=0) as nodes:
         await nodes.create(3, 1, 2, retention_ms="-1")
         await nodes.put(b"a")
@@ -282,7 +280,7 @@ async def test_a_partition_that_had_no_time_to_move_doesnt_wait_for_the_last_upl
             stop = asyncio.create_task(terminate(nodes, 3))
             await nodes.has_members(1, 2)
             assert await nodes.put(b"b") == 1
-            assert not stopping._last_upload().is_over
+            assert not stopping._stop.last_upload().is_over
             assert stopping.monitoring.readiness.reasons()
 
         store_answers.set()
@@ -310,7 +308,7 @@ async def test_a_pause_outlasts_the_stopping_node_and_the_lease(tmp_path, monkey
             request = LastUploadRequest(step=Step.UPLOAD, applied_index=voter.image.applied_index, exit_ms=exit_ms)
             await voter.cluster.call(2, request, PATIENCE_S * 1000)
 
-        upload = other._last_upload()
+        upload = other._stop.last_upload()
         assert upload._paused_until_s >= began_s + 3600 + other.settings.lease_ms / 1000
         assert not other.lifecycle.keeps_lost_members
         assert not other.image.nodes[2].has_uploaded
@@ -333,17 +331,17 @@ async def test_a_node_records_that_it_has_uploaded_only_once_it_has(tmp_path, mo
         await voter.proposer.propose(MarkStopping(node_id=1, incarnation=voter.me.incarnation))
         request = LastUploadRequest(step=Step.RECORD, applied_index=voter.image.applied_index, exit_ms=3_600_000)
 
-        answer = await other._last_upload().answer(request)
+        answer = await other._stop.last_upload().answer(request)
         assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == (["t-0"], True, False)
 
         may_upload.set()
         await until(lambda: other.image.topics_by_name["t"].partitions[0].tails)
         with monkeypatch.context() as patch:
             patch.setitem(other.led.unopened, (other.image.topics_by_name["t"].id, 0), "its folder can't be read")
-            answer = await other._last_upload().answer(request)
+            answer = await other._stop.last_upload().answer(request)
         assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == (["t-0"], False, False)
 
-        answer = await other._last_upload().answer(request)
+        answer = await other._stop.last_upload().answer(request)
         assert (answer.missing, answer.is_busy, other.image.nodes[2].has_uploaded) == ([], False, True)
 
 
@@ -474,7 +472,7 @@ async def test_what_the_metadata_alone_shows_to_be_missing(tmp_path, monkeypatch
     ]
 
     async with stored_cluster(tmp_path, 1) as nodes:
-        upload = nodes[1]._last_upload()
+        upload = nodes[1]._stop.last_upload()
         for facts, is_for_all, expected in cases:
             with monkeypatch.context() as patch:
                 patch.setattr(upload, "_image", image_with(**facts))
@@ -487,7 +485,7 @@ async def test_what_the_preparation_of_a_stop_has_used_is_taken_from_the_last_up
         await nodes.create(2, walrus_rotation="off", retention_ms="-1")
         await nodes.put(b"a")
         with monkeypatch.context() as patch:
-            patch.setattr(node_module, "STOPPING_S", 0)
+            patch.setattr(sequence, "STOPPING_S", 0)
             await terminate(nodes, 2)
 
         assert "without a last snapshot in the object store: it takes too long" in caplog.text
@@ -497,7 +495,7 @@ async def test_what_the_preparation_of_a_stop_has_used_is_taken_from_the_last_up
 async def test_the_rounds_end_only_after_two_in_a_row_without_work(tmp_path, monkeypatch):
     rounds = [last_upload.Unstored({str(number)}, is_busy=number == 1) for number in range(5)]
     async with stored_cluster(tmp_path, 1) as nodes:
-        upload = nodes[1]._last_upload()
+        upload = nodes[1]._stop.last_upload()
         with monkeypatch.context() as patch:
             patch.setattr(upload, "_until_s", nodes[1].awake.monotonic() + PATIENCE_S)
             patch.setattr(upload, "_run_round", lambda _: asyncio.sleep(0, rounds.pop(0)))
@@ -507,7 +505,7 @@ async def test_the_rounds_end_only_after_two_in_a_row_without_work(tmp_path, mon
 async def test_a_stale_partition_is_missing_only_if_no_later_snapshot_will_come(tmp_path, monkeypatch):
     stale = [StalePartition(topic, 0, 0, 0, 1) for topic in ("t", TRANSACTIONS_TOPIC)]
     async with stored_cluster(tmp_path, 1) as nodes:
-        upload = nodes[1]._last_upload()
+        upload = nodes[1]._stop.last_upload()
         with monkeypatch.context() as patch:
             patch.setattr(nodes[1].object_store.snapshots, "store_last", lambda *_, **__: asyncio.sleep(0, stale))
             assert await upload._store_snapshot(["a-0"], last_upload.Scope.CLUSTER) == ["a-0", "t-0"]
@@ -526,15 +524,15 @@ async def test_a_partitions_first_batch_counts_as_missing_while_it_is_written(tm
 
 @pytest.mark.slow
 async def test_nodes_that_all_drain_store_everything_before_any_of_them_stops(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr("walrusmq.broker.assembly.stopping.MARK_S", PATIENCE_S)
-    monkeypatch.setattr("walrusmq.broker.assembly.stopping.OTHER_MARKS_S", PATIENCE_S)
+    monkeypatch.setattr("walrusmq.broker.stopping.sequence.MARK_S", PATIENCE_S)
+    monkeypatch.setattr("walrusmq.broker.stopping.sequence.OTHER_MARKS_S", PATIENCE_S)
     async with stored_cluster(tmp_path, 3, drain_on_stop_ms="1h") as nodes:
         await nodes.create(1, 2, 3, retention_ms="-1")
         await nodes.put(b"a")
         draining = [NamedValue(name="node.draining", value="true")]
         await nodes[1].proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=draining))
         await until(lambda: all(node.settings.node_draining for node in nodes.values()))
-        await until(lambda: nodes[1]._majority.staying_nodes() == {1, 2, 3})
+        await until(lambda: nodes[1]._stop.majority.staying_nodes() == {1, 2, 3})
 
         first = asyncio.create_task(nodes[1].drain())
         await until(lambda: nodes[1].image.is_stopping(1))
