@@ -23,12 +23,21 @@ NO_TIMESTAMP = -1
 """The value of `max_timestamp` and `max_timestamp_offset` for a segment whose batches have no timestamps."""
 
 
+IN_DOUBT_EPOCH = -2
+"""The epoch of an open transaction whose marker may have been lost."""
+
+
 class OpenTransaction(NamedTuple):
     """A transaction that has records in a partition, but no commit or abort marker yet."""
 
     producer_id: int
     epoch: int
     first_offset: int
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether its outcome is unknown. The next marker may be a later transaction's, so it can only be aborted."""
+        return self.epoch == IN_DOUBT_EPOCH
 
 
 class Abort(NamedTuple):

@@ -73,7 +73,8 @@ async def _producers(context: Context, name: str, index: int, limit: int) -> lis
 
     # an open transaction is known even if the producer state was lost
     described += [
-        _state(ProducerSnapshot(key, transaction.epoch, NONE, ()), transaction) for key, transaction in opened.items()
+        _state(ProducerSnapshot(key, max(transaction.epoch, NONE), NONE, ()), transaction)
+        for key, transaction in opened.items()
     ]
     return described
 

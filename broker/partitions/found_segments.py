@@ -23,6 +23,7 @@ from walrusmq.broker.metadata.tails import end_of, extend_over_tails, stored_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.doubts import put_in_doubt, report_doubts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
 from walrusmq.protocol.errors import KafkaError
@@ -47,6 +48,7 @@ SKIPPED_PRODUCER_IDS = 2**30
 
 The random part keeps two restores of one backup from giving out the same ids.
 """
+LOSSES = frozenset({Finding.LOST_JOURNAL, Finding.LOST_TOPICS})
 MOVE_ADVICE = (
     ". A folder that is only moved keeps its offsets if you run `walrusmq node recover --moved` on it, between a clean "
     "stop and its next start: see docs/clusters.md"
@@ -64,6 +66,8 @@ class StartupRepair:
         self._store = store
         self._lost_ends: set[PartitionKey] = set()
         """The partitions that must skip offsets. A check that fails halfway may have removed the evidence for that."""
+        self._is_whole_copy = False
+        """Whether the folder was only moved or restored. Its coordinators then still owe all missing markers."""
         self.lacks_floors = False
         """Whether `raise_floors_later` must be run, because some node doesn't support floors yet."""
 
@@ -75,6 +79,7 @@ class StartupRepair:
         """
         if is_restored := verdict.demands(Action.SKIP_OFFSETS):
             _warn_of_gaps(verdict, len(self._led_alone()))
+            self._is_whole_copy = not verdict & LOSSES
         if verdict.demands(Action.RAISE_FLOORS):
             await self._raise_floors()
 
@@ -227,7 +232,8 @@ class StartupRepair:
                 await self._seal(topic, index, found, leader_epoch=partition.open.leader_epoch)
 
             first_offset = self._image.partition(topic.id, index).open.first_offset
-            await self._seal(topic, index, found, min_end_offset=offset_beyond(first_offset, self._clock.now_ms()))
+            beyond = offset_beyond(first_offset, self._clock.now_ms())
+            await self._seal(topic, index, found, min_end_offset=beyond, may_lack_markers=not self._is_whole_copy)
             await self._drop_gaps(topic, index)
         except KafkaError:
             if topic.id in self._image.topics:
@@ -278,6 +284,7 @@ class StartupRepair:
         *,
         min_end_offset: int = 0,
         leader_epoch: int | None = None,
+        may_lack_markers: bool = False,
     ) -> None:
         """Seal the open segment. The next one has ``leader_epoch``, or else a new epoch."""
         partition = self._image.partition(topic.id, index)
@@ -292,6 +299,8 @@ class StartupRepair:
             # The file is then too short for its segment, and is repaired from the tails.
             segment = extend_over_tails(segment, tails)
             still_open = tails[-1].transactions
+        if may_lack_markers:
+            still_open = put_in_doubt(still_open)
 
         keeps_epoch = leader_epoch is not None and leader_epoch <= opened.leader_epoch
         reason = RolloverReason.MANUAL if keeps_epoch else RolloverReason.RECOVERY
@@ -305,6 +314,7 @@ class StartupRepair:
             return rollover
 
         await self._propose(command)
+        report_doubts(f"{topic.name}-{index}", still_open)
 
     async def _drop_gaps(self, topic: TopicImage, index: int) -> None:
         """Remove empty segments that just cover a gap, so that retention doesn't move the log start past the gap."""
@@ -335,5 +345,5 @@ def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:
 
     gaps = f"each partition that only this node writes ({count}) continues after a gap in its offsets"
     effect = f"{gaps}, in a new leader epoch" if count else "no partition depends on this node alone"
-    advice = "" if verdict & {Finding.LOST_JOURNAL, Finding.LOST_TOPICS} else MOVE_ADVICE
+    advice = "" if verdict & LOSSES else MOVE_ADVICE
     logger.warning("%s: %s%s", what, effect, advice)

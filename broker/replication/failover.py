@@ -34,6 +34,7 @@ from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.pacing.ranked_slots import RankedSlots
 from walrusmq.broker.partitions.deletion_log import Deletion, DeletionLog
+from walrusmq.broker.partitions.doubts import put_in_doubt, report_doubts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import BUSY_S, RETRY_S, WARNINGS_PER_S, Urgency
 from walrusmq.broker.placement.leaders import after_failover
@@ -47,6 +48,7 @@ from walrusmq.broker.replication.failover_end import (
     has_acknowledged,
     has_witness,
     longest_end,
+    may_end_early,
     members_of,
     safe_end,
     why_waiting,
@@ -297,6 +299,8 @@ class Failover:
         dropped_sizes = await self._describe_dropped(question, members, sizes, end)
         end = longest_end(end, dropped_sizes)
         do_all_agree = len(sizes) == len(members.all) and set(sizes.values()) == {end.size_bytes}
+        is_whole_copy = end.may_lack_records and self._is_copy() and do_all_agree
+        may_lack_markers = may_end_early(members, sizes, end) and not is_whole_copy
         sizes |= dropped_sizes
 
         # 3. Complete this node's replica.
@@ -314,7 +318,7 @@ class Failover:
             sealed=sealed,
             next_first_offset=next_first_offset,
             producers=encode_snapshot(snapshot),
-            still_open=still_open,
+            still_open=put_in_doubt(still_open) if may_lack_markers else still_open,
             change=Change(RolloverReason.LEADER_LOST),
             confirmed=confirmed,
             members=list(sizes),
@@ -324,10 +328,11 @@ class Failover:
         await self._seal_or_discard(seal, follower.log, cant_seal)
 
         name = f"{topic.name}-{index}"
-        if end.may_lack_records and self._is_copy() and do_all_agree:
+        if is_whole_copy:
             self._report_copies(name, next_first_offset)
         else:
             _report(name, end, sealed.end_offset, next_first_offset)
+        report_doubts(name, seal.still_open)
 
     async def _complete_own_replica(
         self, question: Question, end: End, members: Members, sizes: dict[int, int], needed: int

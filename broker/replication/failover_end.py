@@ -17,6 +17,10 @@ leader, unless an unclean election is allowed.
 
 A follower that the segment has *dropped* has only a prefix, so its answer never makes the others enough. But if all
 that answer know of a loss, its replica may be the longest. A live one is then asked too, and a dead one never awaited.
+
+If the segment may end early, the markers of its open transactions may be among the lost records. Those transactions
+are then *in doubt*, and are aborted. The exception is a cluster whose folders were all copied, and agree: it was moved
+or restored as a whole, so its coordinators still owe those markers.
 """
 
 from __future__ import annotations
@@ -118,9 +122,14 @@ def safe_end(
     return End(longest, sizes[longest], may_lack_records=not (is_safe and (has_trusted or has_all_synced)))
 
 
+def may_end_early(members: Members, answered: Container[int], end: End) -> bool:
+    """Whether records beyond this end may have been acknowledged, even if only before their sync."""
+    return end.may_lack_records or not _has_trusted(members, answered)
+
+
 def dropped_to_ask(members: Members, answered: Container[int], end: End) -> Collection[int]:
     """The dropped followers that may have acknowledged records beyond this end."""
-    return members.dropped if end.may_lack_records or not _has_trusted(members, answered) else ()
+    return members.dropped if may_end_early(members, answered, end) else ()
 
 
 def longest_end(end: End, sizes: Mapping[int, int]) -> End:

@@ -1,8 +1,11 @@
-"""Aborts transactions that are open in a partition, and that no coordinator knows.
+"""Aborts transactions that are open in a partition, and that no coordinator can end.
 
 Normally every transaction ends: a partition accepts one only after its coordinator has stored it with a deadline, and
 markers are resent until they are acknowledged. Only lost data breaks that chain, as after restoring a backup. The
 resulting *hanging* transaction would block read_committed consumers forever.
+
+A transaction is *in doubt* if its partition may have lost its marker. The producer's next commit must not make its
+records visible, so the partition refuses that producer's batches and commit markers until it is aborted here.
 """
 
 from __future__ import annotations
@@ -10,8 +13,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.metadata.changes import MetadataChange
+from walrusmq.broker.metadata.commands import RolloverSegment
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
@@ -30,6 +37,8 @@ from walrusmq.protocol.records.markers import NO_NUMBER, Marker
 from walrusmq.runtime.timing.clock import is_ahead
 from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
+from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.sync.commit import settles
 
 if TYPE_CHECKING:
@@ -49,6 +58,9 @@ MAX_ASKED = 500
 """The limit on transactions in one request."""
 TIMEOUT_MS = 5_000
 MAX_EPOCH = 2**15 - 1
+DOUBTS_AT_ONCE = 50
+DOUBT_RETRIES = RetryPolicy(0.1, 2.0)
+"""The coordinators are often in the same failover as the partition."""
 
 
 class _Open(NamedTuple):
@@ -84,14 +96,70 @@ class HangingTransactions:
         self._markers = markers
         self._coordinator = coordinator
         self._tasks = Tasks(logger)
+        self._doubts: WorkQueue[PartitionKey] = WorkQueue(
+            self._end_doubts, DOUBTS_AT_ONCE, logger, "aborting transactions that are in doubt", DOUBT_RETRIES
+        )
 
     def start(self) -> None:
         """Begin the periodic check."""
         self._tasks.every(lambda: CHECK_S, self.check, "looking for hanging transactions")
+        self._tasks.run(self._find_doubts(), "looking for transactions that are in doubt")
+        self._parts.image.subscribe(self._follow)
 
     async def stop(self) -> None:
         """End the periodic check."""
+        self._parts.image.unsubscribe(self._follow)
         await self._tasks.end()
+        await self._doubts.stop()
+
+    def _follow(self, change: MetadataChange) -> None:
+        if isinstance(command := change.command, RolloverSegment):
+            self._note_doubts((command.topic_id, command.partition))
+        elif isinstance(command, ImageReplaced):
+            self._tasks.run(self._find_doubts(), "looking for transactions that are in doubt")
+
+    async def _find_doubts(self) -> None:
+        led = list(self._parts.image.partitions_led_by(self._led.node_id))
+        async for topic, index, _ in self._parts.slicer.each(led):
+            self._note_doubts((topic.id, index))
+
+    def _note_doubts(self, key: PartitionKey) -> None:
+        if self._began_in_doubt(key):
+            self._doubts.add(key)
+
+    def _began_in_doubt(self, key: PartitionKey) -> bool:
+        """Whether this node leads the partition's open segment, and that began with a transaction in doubt."""
+        if (topic := self._parts.image.topics.get(key[0])) is None:
+            return False
+
+        segment = topic.partitions[key[1]].open
+        return segment.leader == self._led.node_id and any(each.is_in_doubt for each in segment.transactions)
+
+    async def _end_doubts(self, key: PartitionKey) -> None:
+        if not self._began_in_doubt(key):
+            return
+
+        try:
+            if (partition := self._led.get(*key)) is None:
+                raise self._led.why_not_led(*key)
+            for producer_id in list(partition.log.transactions.open):
+                await self._end_doubt(partition, producer_id)
+        except KafkaError as error:
+            logger.debug("the abort of a transaction in doubt is put off: %s", error)
+            self._doubts.retry(key)
+
+    async def _end_doubt(self, partition: Partition, producer_id: int) -> None:
+        """Raises a KafkaError."""
+        found = _open_in(partition, producer_id)
+        if found is None or not partition.log.transactions.is_in_doubt(producer_id):
+            return
+
+        # If it is still going on, its commit must fail. A coordinator refuses that for a commit that has begun.
+        if await self._ask_all([found], aborts=False) == [True]:
+            with suppress(CoordinatorNotAvailable):
+                await self._ask_all([found], aborts=True)
+
+        await self._write_abort(found)
 
     async def check(self) -> None:
         """Ask all coordinators about the overdue transactions, and abort those that none claims."""
@@ -189,31 +257,39 @@ class HangingTransactions:
         return response
 
     async def _abort_hanging(self, found: _Open) -> None:
-        """Write an abort marker with the next epoch, which fences the producer here. Raises a KafkaError."""
-        partition = found.partition
-        producer_id = found.producer_id
-        if partition.is_gone:
-            raise partition.gone_error()
-        if _open_in(partition, producer_id) != found:
+        """Raises a KafkaError."""
+        if not await self._write_abort(found):
             return
-
-        outcome: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
-        marker = Marker(producer_id, min(found.epoch + 1, MAX_EPOCH), NO_NUMBER, is_commit=False)
-        self._markers.append(partition, marker, settles(outcome))
-        await asyncio.wait([outcome], timeout=TIMEOUT_MS / 1000)
-        error = outcome.result() if outcome.done() else RequestTimedOut(f"{partition} hasn't stored the marker yet")
-        if error is not None:
-            raise error
 
         self._parts.metrics.hanging_transactions += 1
         logger.error(
             "%s: aborted the transaction of producer %d that began at offset %d, because no coordinator knows it. "
             "%s has lost records, or is older than this partition",
-            partition,
-            producer_id,
+            found.partition,
+            found.producer_id,
             found.first_offset,
             TRANSACTIONS_TOPIC,
         )
+
+    async def _write_abort(self, found: _Open) -> bool:
+        """Write an abort marker with the next epoch, which fences the producer here. Raises a KafkaError.
+
+        Returns False if the transaction has ended or gone on meanwhile.
+        """
+        partition = found.partition
+        if partition.is_gone:
+            raise partition.gone_error()
+        if _open_in(partition, found.producer_id) != found:
+            return False
+
+        outcome: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
+        marker = Marker(found.producer_id, min(found.epoch + 1, MAX_EPOCH), NO_NUMBER, is_commit=False)
+        self._markers.append(partition, marker, settles(outcome))
+        await asyncio.wait([outcome], timeout=TIMEOUT_MS / 1000)
+        error = outcome.result() if outcome.done() else RequestTimedOut(f"{partition} hasn't stored the marker yet")
+        if error is not None:
+            raise error
+        return True
 
 
 def _open_in(partition: Partition, producer_id: int) -> _Open | None:

@@ -163,6 +163,10 @@ def _check_transactional(
     producers = partition.producers
     has_sequence = not partition.is_reserved
     is_open = producer_id in partition.log.transactions.open
+    if is_open and partition.log.transactions.is_in_doubt(producer_id):
+        error = _in_doubt(partition, producer_id)
+        producers.refuse(producer_id, epoch, sequence, error, now_ms)
+        raise error
     if has_sequence:
         producers.check_after_marker(producer_id, epoch, sequence)
 
@@ -195,12 +199,18 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
     if is_late(partition.producers, marker):
         end_offset = min(partition.producers.marker_end_offset(marker.producer_id), partition.log.end_offset)
         return Appended(-1, end_offset, -1, acknowledged=False)
+    if marker.is_commit and partition.log.transactions.is_in_doubt(marker.producer_id):
+        raise _in_doubt(partition, marker.producer_id)
 
     if partition.uses_log_append_time:
         set_log_append_time(batch, now_ms)
     pack_place(batch, 0, partition.log.end_offset, header.batch_length, partition.leader_epoch)
     timestamp = now_ms if partition.uses_log_append_time else header.max_timestamp
     return len(batch), 1, timestamp, -1, marker.producer_id, marker.epoch, -1
+
+
+def _in_doubt(partition: Destination, producer_id: int) -> KafkaError:
+    return NotEnoughReplicas(f"{partition} must first abort a transaction of producer {producer_id}, after a loss")
 
 
 def _without_lease(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:

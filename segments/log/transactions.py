@@ -173,6 +173,10 @@ class Transactions:
         """Return the transactions that are open at the log's end. They continue in the next segment."""
         return tuple(self.open.values())
 
+    def is_in_doubt(self, producer_id: int) -> bool:
+        """See `OpenTransaction.is_in_doubt`."""
+        return producer_id in self.open and self.open[producer_id].is_in_doubt
+
     def write(self, producer_id: int, epoch: int, offset: int) -> None:
         """Record a transactional batch. A producer's first such batch opens its transaction."""
         known = self.open.get(producer_id)

@@ -215,6 +215,12 @@ class Checks:
         """Whether a marker or a coordinator's record may be lost. Only clients' records are tracked singly."""
         return len(self.losers) >= self._world.plan.min_insync
 
+    @property
+    def may_have_lost_markers_unnoticed(self) -> bool:
+        """Whether a marker may be gone from the middle of an only replica, or with its unsynced end."""
+        plan = self._world.plan
+        return self.has_lost_data and plan.copies == 1 and (plan.has_damage or plan.fsync != "batch")
+
     def watermark(self, where: Where, node_id: int, end: int, known: Known, *, checks_lease: bool) -> None:
         """Check the high watermark that a node has reported. A deposed leader may report a stale one in a fetch."""
         if self.check_reaches(where, node_id, end, known, checks_lease=checks_lease):

@@ -30,6 +30,7 @@ from simulation.brokers.scenarios import (
     failovers,
     flipped_bits,
     freezes,
+    lost_markers,
     nearby,
     one_replica,
     repairs,
@@ -624,6 +625,12 @@ DROPS = (
         drops.only_a_dropped_follower_is_up,
         checks.KEEPS_OFFSET,
         (Edit("broker.metadata.segment_appliers:_take_out", "node_id not in followers", "True"),),
+    ),
+    Mistake(
+        "a failover that lacks records trusts the next marker",
+        lost_markers.a_dropped_followers_replica_ends_before_an_abort_marker,
+        transactions.ATOMIC,
+        (Edit("broker.replication.failover:Failover._close", "if may_lack_markers", "if False"),),
     ),
     Mistake(
         "a snapshot hides a drop from the leader",

@@ -48,10 +48,11 @@ class Refused(Exception):
 
 def decide(world: BrokerWorld, transaction: Transaction, is_committed: bool, evidence: str) -> None:
     """Record evidence of how a transaction ended, and check that it agrees with all earlier evidence."""
+    if is_committed and not transaction.may_commit and not world.checks.may_have_lost_markers_unnoticed:
+        world.checks.fail(ATOMIC, f"{evidence}, but nobody has asked to commit {transaction}")
     if world.checks.has_lost_data:
         return
-    if is_committed and not transaction.may_commit:
-        world.checks.fail(ATOMIC, f"{evidence}, but nobody has asked to commit {transaction}")
+
     if transaction.is_committed is None:
         transaction.is_committed, transaction.evidence = is_committed, evidence
     elif transaction.is_committed != is_committed:
