@@ -23,6 +23,7 @@ from walrusmq.broker.on_demand import OnDemand
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
+from walrusmq.consensus.transport.errors import ShunnedCluster
 from walrusmq.protocol.errors import error_for
 from walrusmq.runtime.network.address import Address, HostPort, is_loopback
 from walrusmq.runtime.network.sockets import bound_socket, naming_setting
@@ -32,6 +33,7 @@ from walrusmq.runtime.work.tasks import shielded, start_task
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
     from walrusmq.broker.cluster.node_status import DescribedNodes
+    from walrusmq.broker.cluster.peer_calls import Peers
     from walrusmq.broker.cluster.peer_handlers import AnswerHere, PeerHandler, StreamHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.consensus.transport.dialed_connection import DialedConnection
@@ -130,9 +132,11 @@ class Cluster:
         try:
             joined = await peers.join(settings.node_id, settings.join)
         except NoClusterYet:
-            identity = founder(settings.node_id, settings.cluster_id)
-            peers.set_ids(identity.node_id, identity.cluster_id)
-            return identity
+            return self._found(peers)
+        except ShunnedCluster as error:
+            logger.warning("join is ignored: %s, whose snapshot this node restores as a cluster of its own", error)
+            settings.join = ()
+            return self._found(peers)
 
         return NodeIdentity(
             joined.node_id,
@@ -142,6 +146,11 @@ class Cluster:
             replaces=joined.replaces,
             given_node_id=None if settings.node_id == joined.node_id else settings.node_id,
         )
+
+    def _found(self, peers: Peers) -> NodeIdentity:
+        identity = founder(self._parts.settings.node_id, self._parts.settings.cluster_id)
+        peers.set_ids(identity.node_id, identity.cluster_id)
+        return identity
 
     async def find_members(self) -> None:
         """Connect to the members in the open metadata log, or ask for them if it lists none yet.

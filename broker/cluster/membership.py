@@ -24,7 +24,14 @@ from walrusmq.broker.cluster.errors import JoinRefused, NoClusterYet
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import NoCommonVersion, NotJoined, SecretNeeded, TransportError, WrongSecret
+from walrusmq.consensus.transport.errors import (
+    NoCommonVersion,
+    NotJoined,
+    SecretNeeded,
+    ShunnedCluster,
+    TransportError,
+    WrongSecret,
+)
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
@@ -90,7 +97,10 @@ class Joining:
         """The nodes that have answered in this round that they belong to no cluster."""
 
     async def join(self, *, may_found: bool = False) -> JoinResult:
-        """Join, however long that takes. Raises JoinRefused, and NoClusterYet if this node ``may_found`` one."""
+        """Join, however long that takes.
+
+        Raises JoinRefused, ShunnedCluster, and NoClusterYet if this node ``may_found`` one.
+        """
         reported: dict[Address, str] = {}
         backoff = Backoff(RETRY_S, MAX_RETRY_S)
         loop = asyncio.get_running_loop()
@@ -122,7 +132,7 @@ class Joining:
             asked.add(address)
             try:
                 response = await self._transport.ask(address, request, CALL_TIMEOUT_MS * 3)
-            except FINAL_HELLOS:
+            except (*FINAL_HELLOS, ShunnedCluster):
                 raise
             except TransportError as error:
                 if isinstance(error, NotJoined):

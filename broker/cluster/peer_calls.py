@@ -119,7 +119,8 @@ class Peers:
         return self._bound
 
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> JoinResult:
-        """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused, NoClusterYet."""
+        """Join with an empty data folder. Waits until the cluster is available. Raises as `Joining.join`."""
+        self.transport.identity = replace(self.transport.identity, shunned_cluster_id=self._settings.rescued_cluster_id)
         joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
         self.set_ids(joined.node_id, joined.cluster_id)
         self._introduced = joined.members

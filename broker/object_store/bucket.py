@@ -50,6 +50,8 @@ MIN_SECRET_CHARACTERS = 4
 SECRET_VARIABLE = r"(AWS|AZURE|GOOGLE)_.*(KEY|KEY_ID|TOKEN|SECRET)"
 NO_BUCKET = "NoSuchBucket|ContainerNotFound"
 ARCHIVED = "InvalidObjectState|BlobArchived"
+REFUSED = r"PermissionDenied|\b403 Forbidden"
+"""obstore gives the errors of a listing no type of their own."""
 THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
 NO_CONDITIONS = r"NotImplemented|\b501 Not|not (yet )?(supported|implemented)|Operation not permitted"
 """The errors of a store without conditional writes. For a local folder, such writes need hard links."""
@@ -312,7 +314,9 @@ def _kind_of(error: Exception) -> type[StoreError]:
 
     if re.search(ARCHIVED, str(error)):
         return ObjectArchived
-    if isinstance(error, PermissionDeniedError | PermissionError) or "PermissionDenied" in str(error):
+    if re.search(NO_BUCKET, str(error)):
+        return BucketMissing
+    if isinstance(error, PermissionDeniedError | PermissionError) or re.search(REFUSED, str(error)):
         return Refused
     return Throttled if re.search(THROTTLED, str(error)) else StoreError
 

@@ -129,7 +129,7 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
         )
 
     survey = Survey(await sources.load(names), downloads, parts.slicer, reads_all=False)
-    await survey.run(sources)
+    await survey.run(sources, url)
     if (unreadable := [loss for loss in survey.missing if loss.is_unreadable]) and not url.name:
         raise NotRestorable(
             f"segments are missing or damaged ({len(unreadable)}), such as {unreadable[0]}. To restore without "

@@ -22,6 +22,7 @@ from walrusmq.broker.restore import later_segments, new_image, staleness
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
+from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing.clock import is_ahead, is_dated
@@ -99,7 +100,7 @@ class Survey:
         self._dropped: Collection[bytes] = ()
         """The ids of the internal topics that are never restored."""
 
-    async def run(self, sources: Sources) -> None:
+    async def run(self, sources: Sources, url: RestoreUrl) -> None:
         """Fit the image to what the store holds, note what is missing, and load the groups. Raises StoreError."""
         image = self._image
         self._dropped = new_image.drop_transactions(image)
@@ -110,7 +111,7 @@ class Survey:
             (topic, segment) for topic, _, chain in image.partitions() for segment in chain.sealed if segment.stored_key
         ]
         faults = await self._faults_among(named)
-        await self._add_later({segment.stored_key for _, segment in named}, faults, sources)
+        await self._add_later({segment.stored_key for _, segment in named}, faults, sources, url)
 
         tails = [(topic, tail) for topic, _, chain in image.partitions() for tail in use_tails(chain, faults)]
         faults |= await self._faults_among((topic, tail) for topic, tail in tails if tail.stored_key)
@@ -172,10 +173,11 @@ class Survey:
             await self._downloads.bucket_at("").size_of(self.source.name.key)
         return error
 
-    async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources) -> None:
+    async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources, url: RestoreUrl) -> None:
         """Add the objects that were uploaded after the snapshot.
 
-        If the user chose an older snapshot, only the segments that were sealed by its time are added.
+        If the user chose an older snapshot, only the segments that were sealed by its time are added. So it is with
+        the committed offsets of any snapshot that the user has named: later ones may be deleted along with their topic.
         """
         image = self._image
         name = self.source.name
@@ -194,7 +196,7 @@ class Survey:
                 await self._repair(partition, own, faults)
 
                 later = [found for found in objects if found.segment_id >= partition.open.id]
-                if not is_newest:
+                if not is_newest or (url.name and topic.name == OFFSETS_TOPIC):
                     is_stale = (topic.name, index) in self.stale
                     later = [found for found in later if is_stale and begun_at(found.key) <= name.log_index]
                 if any(found.modified_ms <= shared_ms for found in later):

@@ -181,6 +181,12 @@ class StoreSettings:
         return self.restore_ignore.split(",") if self.restore_ignore else []
 
     @property
+    def rescued_cluster_id(self) -> str | None:
+        """The cluster of the one snapshot that ``restore`` names. Joining that cluster would restore nothing."""
+        url = RestoreUrl.of(self.restore or "")
+        return url.folder.rpartition("-")[0] if url.name else None
+
+    @property
     def store_stop_s(self) -> float:
         """The extra time that a shutdown may take to upload the last records."""
         return STORE_STOP_S if self.store_within_ms else 0.0

@@ -67,6 +67,10 @@ class OtherCluster(HelloRefused):
     code = HelloError.OTHER_CLUSTER
 
 
+class ShunnedCluster(OtherCluster):
+    """The other node belongs to the one cluster that this node must not join. Only the dialer raises this."""
+
+
 class NotJoined(OtherCluster):
     """The other node isn't in a cluster yet. The error clears once it has joined."""
 

@@ -24,6 +24,7 @@ from walrusmq.consensus.transport.errors import (
     OtherCluster,
     OtherNode,
     SecretNeeded,
+    ShunnedCluster,
     WrongSecret,
     hello_refused,
 )
@@ -55,7 +56,8 @@ class HelloIdentity:
     """Who a node says it is. Until it has joined, ``node_id`` is -1 and ``cluster_id`` is None.
 
     ``incarnation`` is 0 before the node has registered; ``start_id``, 16 bytes, is generated at each start of the
-    process; ``reached_at`` is where others reach it, if it knows.
+    process; ``reached_at`` is where others reach it, if it knows. A node that hasn't joined refuses to talk to
+    the cluster ``shunned_cluster_id``.
     """
 
     cluster_id: str | None
@@ -65,6 +67,7 @@ class HelloIdentity:
     min_version: int = FIRST_VERSION
     max_version: int = LAST_VERSION
     reached_at: Address | None = None
+    shunned_cluster_id: str | None = None
 
     def __str__(self) -> str:
         return "a node without an id" if self.node_id == NO_NODE else f"node {self.node_id}"
@@ -170,6 +173,8 @@ class DialerHello:
         who = f"node {answer.node_id}"
         if me.cluster_id is not None and answer.cluster_id != me.cluster_id:
             raise OtherCluster(f"{who} there belongs to cluster {answer.cluster_id}, this node to {me.cluster_id}")
+        if me.cluster_id is None and me.shunned_cluster_id is not None and answer.cluster_id == me.shunned_cluster_id:
+            raise ShunnedCluster(f"{who} there belongs to cluster {answer.cluster_id}")
         if self._expected_node_id not in (NO_NODE, answer.node_id):
             raise OtherNode(f"{who} listens there, not node {self._expected_node_id}: check its address")
 

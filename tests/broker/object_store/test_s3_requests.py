@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import ssl
 import threading
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
+import pytest
 from support.external.buckets import s3_settings
 from support.nodes.embedded import settings
 
-from walrusmq.broker.object_store.bucket import open_bucket
+from walrusmq.broker.object_store.bucket import BucketMissing, Refused, open_bucket
 from walrusmq.certificates import make_certificates
 
 
@@ -43,3 +45,26 @@ async def test_a_store_with_a_private_ca_gets_checksums_and_plain_deletes(tmp_pa
             server.shutdown()
             await bucket.close()
     assert requests == [("PUT", "/records/cluster/one", True), ("DELETE", "/records/cluster/one", False)]
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "kind"),
+    [("403 Forbidden", "AccessDenied", Refused), ("404 Not Found", "NoSuchBucket", BucketMissing)],
+)
+async def test_a_listing_fails_with_the_same_kind_of_error_as_a_read(tmp_path: Path, status, code, kind) -> None:
+    class Store(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            body = f"<Error><Code>{code}</Code></Error>"
+            self.wfile.write(f"HTTP/1.0 {status}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    with HTTPServer(("127.0.0.1", 0), Store) as server:
+        given = s3_settings(server.server_port)
+        bucket = open_bucket(given["remote.storage.url"], settings(tmp_path, **given))
+        threading.Thread(target=server.serve_forever, args=(0.02,)).start()
+        try:
+            for request in (partial(bucket.get, "one"), bucket.folders, lambda: anext(bucket.list("folder"))):
+                with pytest.raises(kind):
+                    await request()
+        finally:
+            server.shutdown()
+            await bucket.close()
