@@ -116,6 +116,8 @@ class Readiness:
         problems += write_failures
         if self._proposer.log.is_disk_failing and self._disk.fault is not LOG_FAULT:
             problems.append(LOG_FAULT.text)
+        if self._store.resources.lease.is_paused:
+            problems.append("it takes no records, because its cluster is stopping and uploads the last ones")
         if not self._partitions.leases.is_valid:
             problems.append(
                 "no controller answers: a majority of the voters must be up and reachable, and not "

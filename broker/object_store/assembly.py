@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.object_store import uploads
+from walrusmq.broker.object_store import tails, uploads
 from walrusmq.broker.object_store.availability import Availability
 from walrusmq.broker.object_store.backlog import Backlog
 from walrusmq.broker.object_store.bucket import Bucket, open_bucket
@@ -136,13 +136,18 @@ class ObjectStore:
         self._scans.schedule()
 
     async def pause(self) -> None:
-        """Before a last upload, begin no more compactions, and take no snapshot that could replace the last one."""
+        """Before a last upload, begin no more compactions, and take no snapshot that could replace the last one.
+
+        Failed uploads are tried again at once, since the store may have recovered.
+        """
         self._cleaner.use_object_store(lambda key: None)
+        self._uploads.retry_now()
         await self._periodic_snapshots.end()
 
     def resume(self) -> None:
         """Run what `pause` suspends."""
         self._cleaner.use_object_store(self._rewrites.cleaner_limit)
+        self.snapshots.look_again()
         self._periodic_snapshots.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot")
 
     async def hurry(self) -> list[str]:
@@ -150,6 +155,11 @@ class ObjectStore:
         self._rewrites.end_deferrals()
         await self._uploads.store_due_rewrites()
         return await self.backlog.hurry()
+
+    @property
+    def are_uploads_failing(self) -> bool:
+        """Whether the last upload of a segment or of a tail has failed."""
+        return any(map(self.health.is_failing, (uploads.OPERATION, tails.OPERATION)))
 
     def has_all_originals(self, key: PartitionKey) -> bool:
         """See `Rewrites.has_all_originals`."""

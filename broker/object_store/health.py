@@ -47,12 +47,13 @@ class Health:
             self._announced.remove(what)
             logger.info("the object store can %s again", what)
 
+    def is_failing(self, what: str) -> bool:
+        """Whether the last attempt at this kind of work has failed."""
+        return what in self._failures and self._failures[what][1] > self._clock.monotonic() - FORGET_S
+
     def failing_for_s(self, what: str) -> float:
         """How long this kind of work has failed without a success in between. 0 if it works."""
-        now_s = self._clock.monotonic()
-        if what not in self._failures or self._failures[what][1] <= now_s - FORGET_S:
-            return 0.0
-        return now_s - self._failing_since_s[what]
+        return self._clock.monotonic() - self._failing_since_s[what] if self.is_failing(what) else 0.0
 
     def problems(self) -> list[str]:
         """One line for each thing that fails now."""

@@ -123,6 +123,8 @@ class Snapshots:
 
         self._stale: Sequence[StalePartition] = ()
         """The stale partitions of the snapshot `_described`, oldest first."""
+        self._is_final = False
+        """Whether that snapshot is from a stop of the whole cluster."""
         self._described: SnapshotName | None = None
         self._newest_ms: int | None = None
         """When the newest snapshot was taken, or else when this node became the controller. None on other nodes."""
@@ -156,6 +158,10 @@ class Snapshots:
         """Request a snapshot within `EARLY_MS`."""
         self._wanted_index = self._image.applied_index
         self._due_ms = min(self._due_ms, self._parts.clock.now_ms() + EARLY_MS)
+
+    def look_again(self) -> None:
+        """Check the newest snapshot at the next call of `store_if_due`. It may say that the cluster has stopped."""
+        self._due_ms = 0
 
     def check_s(self) -> float:
         return min(max(self._interval_ms / 4000, POLL_S), LONGEST_CHECK_S) if self._interval_ms else LONGEST_CHECK_S
@@ -224,6 +230,7 @@ class Snapshots:
         self._unsealed = {}
         self._described = None
         self._stale = ()
+        self._is_final = False
         self._health.worked(OPERATION)
         self._health.worked(STALE)
 
@@ -255,8 +262,8 @@ class Snapshots:
     def _is_stored_up_to(self, key: PartitionKey, offset: int) -> bool:
         return self._rewrites.is_restorable(key) and self._rewrites.stored_offset(key) >= offset
 
-    async def _learn_stale(self, name: SnapshotName) -> None:
-        """Read which partitions are stale in a snapshot that another node has taken. Raises StoreError."""
+    async def _read_description(self, name: SnapshotName) -> None:
+        """Learn what is in the description of a snapshot that another node has taken. Raises StoreError."""
         if name == self._described:
             return
 
@@ -264,6 +271,7 @@ class Snapshots:
             content = await read_snapshot(self._bucket, name, self._parts.slicer, on_keys=lambda keys: None)
             if content.description is not None:
                 self._stale = content.description.stale_partitions or ()
+                self._is_final = content.description.is_final
         self._described = name
 
     async def store_last(self, unstored: Sequence[str] = (), *, is_final: bool = False) -> Sequence[StalePartition]:
@@ -308,8 +316,9 @@ class Snapshots:
             if not is_ahead(kept[-1].taken_ms, now_ms):
                 self._newest_ms = kept[-1].taken_ms
             if 0 <= now_ms - kept[-1].taken_ms < self._interval_ms and kept[-1].log_index >= self._wanted_index:
-                await self._learn_stale(kept[-1])
-                return kept[-1]
+                await self._read_description(kept[-1])
+                if not self._is_final:  # or it would vouch for the next stop too, if that one's snapshot fails
+                    return kept[-1]
 
         if self._sealed_ms is None or not 0 <= now_ms - self._sealed_ms < self._interval_ms:
             await self._seal_offsets()  # not for each retry, or small segments would pile up
@@ -365,6 +374,7 @@ class Snapshots:
 
         self._described = name
         self._stale = stale
+        self._is_final = is_final
         named_index = min(copied.newest_tail, copied.tails_limit)
         if named_index > self._image.store.snapshot_index:
             await self._record(named_index)

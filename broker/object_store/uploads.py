@@ -102,6 +102,7 @@ class Uploads:
         self._large = self._new_queue(MAX_CONCURRENT_LARGE)
         self._small_rewrites = self._new_queue(SMALL_REWRITES_AT_ONCE)
         self._large_rewrites = self._new_queue(LARGE_REWRITES_AT_ONCE)
+        self._queues = self._small, self._large, self._small_rewrites, self._large_rewrites
         self._unrecorded: dict[SegmentName, tuple[LocalSegment, str]] = {}
         """The uploads that wait for room in the metadata log, with their keys. A restore finds them by a listing."""
         self.upload_takeover = UploadTakeover()
@@ -112,9 +113,14 @@ class Uploads:
 
     async def stop(self) -> None:
         """Abandon the uploads. The next start repeats them."""
-        for queue in (self._small, self._large, self._small_rewrites, self._large_rewrites):
+        for queue in self._queues:
             await queue.stop()
         await self._thread.stop()
+
+    def retry_now(self) -> None:
+        """End the delays of the uploads that have failed."""
+        for queue in self._queues:
+            queue.retry_now()
 
     def follow(self, change: MetadataChange) -> None:
         """Check the segments that an applied command may have affected."""

@@ -352,9 +352,15 @@ class Survey:
         if newest_ms >= 0:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
         if self.source.description and self.source.description.is_final:
-            lines.append("the snapshot is from a clean stop of the whole cluster, which may have run again since")
+            lines.append(
+                "the snapshot is from a clean stop of the whole cluster. If the cluster has run again since, later "
+                "records may be lost: only the nodes' logs tell"
+            )
         else:
-            lines.append("the snapshot isn't from a clean stop of the whole cluster, so later records may be lost")
+            lines.append(
+                "the snapshot isn't from a clean stop of the whole cluster, so later records may be lost. If the "
+                "cluster was stopped, keep its disks, and read the nodes' logs"
+            )
         if self.later_segments:
             lines.append(f"segments that were stored after the snapshot, and come back too: {self.later_segments:,}")
         if named := first_few(sorted(self._lacking_tombstones), MAX_NAMED):

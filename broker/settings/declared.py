@@ -232,7 +232,8 @@ class ClusterSettings:
         0,
         "How long a node of a cluster may keep serving after SIGTERM. In that time it drains itself, and waits until "
         "the others have a majority and enough replicas without it. Set to 0, it stops at once. Unset, it moves its "
-        "partitions for up to 6.5 s.",
+        "partitions for up to 6.5 s. With an object store, a stop that ends the majority uses what is left of this "
+        "time for the last upload, in which the cluster takes no records.",
     )
     feature_level_max: int | None = ours(
         Integer(1, MAX_INT32),

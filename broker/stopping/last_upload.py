@@ -1,7 +1,7 @@
 """A stopping node's *last upload*. Afterwards the object store has all that was acknowledged, or names what it lacks.
 
 1. The node *pauses*: it appends only the markers of transactions that are decided already.
-2. It uploads in rounds, until nothing is missing or the time is nearly up.
+2. It uploads in rounds, until nothing is missing, the uploads keep failing, or the time is nearly up.
 3. It records that it has uploaded everything, so that nobody misses its single replicas while it is down.
 4. It stores a snapshot, which lists what is missing.
 
@@ -50,6 +50,8 @@ SNAPSHOT_FRACTION = 0.1
 SNAPSHOT_TRIES = 3
 NO_PROGRESS_S = 30.0
 """However much time is left, the rounds end if the same partitions have been missing for this long."""
+FAILING_S = 3.0
+"""The same, while a node's uploads fail. The pause then buys nothing."""
 NOTICE_S = 0.5
 """How long the steps RECORD and END are waited for. No record depends on them."""
 EXIT_S = 5.0
@@ -82,6 +84,8 @@ class Unstored:
     names: set[str] = field(default_factory=set)
     is_busy: bool = False
     """Whether waiting may help."""
+    is_failing: bool = False
+    """Whether the store has refused some node's last upload."""
 
     def add(self, names: Collection[str], *, is_busy: bool) -> None:
         self.names.update(names)
@@ -216,11 +220,12 @@ class LastUpload:
         snapshot_s = min(max(LAST_SNAPSHOT_S, SNAPSHOT_FRACTION * left_s), left_s / 2)
         unstored = Unstored({EVERYTHING}, is_busy=True)
         progress_s = self._now_s()
+        patience_s = NO_PROGRESS_S
         idle_rounds = 0
 
         with suppress(TimeoutError):
             async with self._parts.awake.timeout(left_s - snapshot_s):
-                while self._now_s() - progress_s < NO_PROGRESS_S:
+                while self._now_s() - progress_s < patience_s:
                     began_s = self._now_s()
                     found = await self._run_round(scope)
                     idle_rounds = 0 if found.is_busy else idle_rounds + 1
@@ -229,6 +234,7 @@ class LastUpload:
 
                     if found.is_busy:
                         progress_s = progress_s if found.names == unstored.names else began_s
+                        patience_s = FAILING_S if found.is_failing else NO_PROGRESS_S
                         unstored = found
                         await asyncio.sleep(max(POLL_S, self._now_s() - began_s))
         return unstored
@@ -241,6 +247,7 @@ class LastUpload:
         unstored = await self._parts.slicer.run(self._search_image(answers, is_for_all=scope is Scope.CLUSTER))
         for answer in answers.values():
             unstored.add(answer.missing, is_busy=answer.is_busy)
+            unstored.is_failing |= answer.is_failing
         return unstored
 
     def _search_image(self, answered: Collection[int], *, is_for_all: bool) -> Steps[Unstored]:
@@ -348,7 +355,10 @@ class LastUpload:
             self._may_be_marked = True
             await self._parts.proposer.propose(self._mark(has_uploaded=True))
         return LastUploadResponse(
-            applied_index=self._image.applied_index, missing=listed(unstored.names), is_busy=unstored.is_busy
+            applied_index=self._image.applied_index,
+            missing=listed(unstored.names),
+            is_busy=unstored.is_busy,
+            is_failing=self._store.are_uploads_failing,
         )
 
     def _find_blocked(self) -> Unstored:

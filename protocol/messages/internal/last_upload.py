@@ -38,3 +38,5 @@ class LastUploadResponse:
     applied_index: int = field(Int64, "0+")
     missing: list[str] = field(Array(String), "0+")
     is_busy: bool = field(Bool, "0+")
+    is_failing: bool = field(Bool, "0+", tag=0)
+    """Whether the store has refused the node's last upload."""

@@ -203,14 +203,18 @@ def test_a_second_signal_ends_it_at_once() -> None:
     process.send_signal(signal.SIGTERM)
     wait_for_line(process, "stopping")
     process.send_signal(signal.SIGTERM)
-    assert end_of(process)[0] == 128 + signal.SIGTERM, "at the stop's own time limit, the code would be 1"
+    code, said = end_of(process)
+    assert code == 128 + signal.SIGTERM, "at the stop's own time limit, the code would be 1"
+    assert "a second signal has ended the stop" in said
 
 
 def test_the_process_exits_even_if_the_stop_blocks_the_event_loop() -> None:
     process = stand_in(stop="import time; time.sleep(60)", max_stop_s=MAX_STOP_S)
     wait_for_line(process, "ready on")
     process.send_signal(signal.SIGTERM)
-    assert end_of(process)[0] == 1
+    code, said = end_of(process)
+    assert code == 1
+    assert "the stop has used up its 3 s" in said
 
 
 def test_timeouts_still_work_during_the_stop() -> None:

@@ -39,6 +39,7 @@ WHOLE = "a clean stop stores everything, and raises no alarm"
 NAMED = "a node and the restore name what the store lacks"
 AVAILABLE = "a clean stop leaves as much available as a kill"
 QUICK = "a stop takes less than ten seconds"
+UNREADY = "a paused node isn't ready"
 RESUMES = "a cluster that regains its majority takes records"
 
 NEVER_US = 3_600 * US_PER_S
@@ -46,10 +47,18 @@ TOGETHER_S = 0.01
 IN_TURN = -1.0
 """As a gap: the nodes before have exited, and the others have noticed."""
 GROUP = "readers"
+LONG_DRAIN = (("drain.on.stop.ms", 570_000),)
+"""As in the Helm chart. Of three nodes, the second would use it to wait for the first."""
+REFUSED_KEYS = {"refuse": "/tails/", "deny": "/"}
 
 
 def _is_together(gap_s: float) -> bool:
     return 0 <= gap_s <= TOGETHER_S
+
+
+def _is_paused_but_ready(machine: Machine) -> bool:
+    node = machine.node
+    return bool(node and node.store.resources.lease.is_paused and not node.monitoring.readiness.unready())
 
 
 class Stops(NamedTuple):
@@ -58,9 +67,14 @@ class Stops(NamedTuple):
     order: tuple[int, ...]
     gaps_s: tuple[float, ...] = ()
     trouble: str = ""
-    """With "return" or "kill", the first node starts again or is killed. The store may "hang", or "refuse" tails."""
+    """With "return" or "kill", the first node starts again or is killed.
+
+    The store may "hang", "refuse" tails, or "deny" all writes while it still answers reads.
+    """
     given: tuple[tuple[str, int], ...] = ()
     store_delay_s: float = 0.005
+    was_restarted: bool = False
+    """Whether the whole cluster has had a clean stop before."""
 
     @property
     def is_held_back(self) -> bool:
@@ -105,12 +119,16 @@ class StopWorld(StoreWorld):
         nodes = chance.choice([1, 2, 2, 3, 3, 3, 3, 5])
         gaps_s = chance.choice([[0, TOGETHER_S], [IN_TURN], [0, 0.05, 0.12, 0.3, 0.7, IN_TURN]])
         settings = [("drain.on.stop.ms", 0), ("drain.on.stop.ms", 1_500), ("feature.level.max", 9)]
+        troubles = ["", "", "", "hang", "refuse", "deny", *(["return", "return", "kill"] if nodes > 1 else [])]
+        trouble = chance.choice(troubles)
+        given = (chance.choice(settings),) if chance.random() < 0.4 else ()
         return Stops(
             order=tuple(chance.sample(range(1, nodes + 1), nodes)),
             gaps_s=tuple(chance.choices(gaps_s, k=nodes - 1)),
-            trouble=chance.choice(["", "", "", "hang", "refuse", *(["return", "return", "kill"] if nodes > 1 else [])]),
-            given=(chance.choice(settings),) if chance.random() < 0.4 else (),
+            trouble=trouble,
+            given=LONG_DRAIN if trouble == "deny" and nodes < 3 else given,
             store_delay_s=chance.choice([0.005, 0.03]),
+            was_restarted=chance.random() < 0.2,
         )
 
     def settings(self, machine: Machine) -> dict[str, object]:
@@ -167,6 +185,9 @@ class StopWorld(StoreWorld):
             await asyncio.sleep(0.1)
 
     def turmoil(self) -> None:
+        if self.stops.was_restarted:
+            self._restart_all()
+
         work = [partial(User(self, topic).write, 1) for topic in self._topics]
         work += [partial(User(self, topic).transact, (True, True, False)) for topic in self._topics[:2]]
         work.append(partial(self._commit, User(self, self._topics[0])))
@@ -176,7 +197,7 @@ class StopWorld(StoreWorld):
         trouble = self.stops.trouble
         self.statistics.faults[trouble or "only stops"] += 1
         self.bucket.delay_s = 3_600 if trouble == "hang" else self.stops.store_delay_s
-        self.bucket.refused = "/tails/" if trouble == "refuse" else ""
+        self.bucket.refused = REFUSED_KEYS.get(trouble, "")
         if trouble == "return":
             self._lose_and_regain_majority()
         self._stop_all()
@@ -194,8 +215,21 @@ class StopWorld(StoreWorld):
         while running := [machine for machine in self._told_us if machine.node]:
             if late := [machine for machine in running if self.events.now_us - self._told_us[machine] > 10 * US_PER_S]:
                 raise Violation(QUICK, f"{late} still runs")
+            if ready := [machine for machine in self.machines if _is_paused_but_ready(machine)]:
+                raise Violation(UNREADY, f"{ready} refuses records")
             self._pause(0.05)
         self._told_us.clear()
+
+    def _restart_all(self) -> None:
+        for machine in self.machines:
+            self._signal(machine)
+        self._await_exits()
+
+        for machine in self.machines:
+            machine.start()
+        self.run_until(self._not_serving, STARTS)
+        self._pause(5)
+        self._lines.text = ""
 
     def _lose_and_regain_majority(self) -> None:
         """The first node returns at about the time of the stop that ends the majority."""
@@ -287,7 +321,7 @@ class StopWorld(StoreWorld):
         if trouble == "kill" and is_held_back:
             return  # at that level, no node speaks for another
 
-        is_vague = (trouble == "hang" or is_held_back) and self._lines.having("isn't from a clean stop")
+        is_vague = (trouble in ("hang", "deny") or is_held_back) and self._lines.having("isn't from a clean stop")
         for name in lost:
             names = (name, EVERYTHING, TRANSACTIONS) if name in ("a-0", "b-0") else (name, EVERYTHING)
             if not any(each in errors for each in names) or not (is_vague or any(each in left_out for each in names)):
@@ -341,6 +375,18 @@ STOP_MISTAKES = (
         Stops((1,), trouble="refuse"),
         NAMED,
         Edit(f"{LAST_UPLOAD}._store_snapshot", "store_last(missing,", "store_last((),"),
+    ),
+    StopMistake(
+        "the pause outlasts uploads that fail",
+        Stops((1, 2), (IN_TURN,), trouble="deny", given=LONG_DRAIN),
+        QUICK,
+        Edit(f"{LAST_UPLOAD}._upload_in_rounds", "if found.is_failing", "if False"),
+    ),
+    StopMistake(
+        "an earlier stop's snapshot stays the newest",
+        Stops((1,), trouble="deny", was_restarted=True),
+        NAMED,
+        Edit("broker.object_store.snapshots:Snapshots._keep_recent", "if not self._is_final", "if True"),
     ),
     StopMistake(
         "a seal leaves out the stopping members",

@@ -49,6 +49,8 @@ logger = logging.getLogger("walrusmq.serve")
 
 #: The time limit from signal to exit. The node needs less, unless its disk blocks a thread or the event loop.
 MAX_STOP_S = 3.0
+#: How long a forced exit waits for its log line.
+LAST_LINE_S = 0.2
 #: The allocator is tuned shortly after startup, which importing ctypes would otherwise slow down.
 ALLOCATOR_DELAY_S = 0.2
 #: How long freed memory is kept for reuse. Without a limit, the process would stay as large as its biggest burst.
@@ -215,7 +217,7 @@ def _stop_at_signals(extra_s: Callable[[], float]) -> None:
         next_signal()
         _end_in_time(extra_s())
         loop.call_soon_threadsafe(task.cancel)
-        os._exit(128 + next_signal())
+        _exit_now(128 + next_signal(), "a second signal has ended the stop")
 
     threading.Thread(target=wait, name="signals", daemon=True).start()
 
@@ -227,9 +229,22 @@ def _stop_after(wait: Callable[[], None]) -> None:
 
 def _end_in_time(extra_s: float = 0.0) -> None:
     """End the process after `MAX_STOP_S` in any case. It can't end by itself while a thread is blocked."""
-    timer = threading.Timer(MAX_STOP_S + extra_s, os._exit, (FAILED,))
+    limit_s = MAX_STOP_S + extra_s
+    why = f"the stop has used up its {limit_s:g} s, because the disk, the object store or the CPU is too slow"
+    timer = threading.Timer(limit_s, _exit_now, (FAILED, why))
     timer.daemon = True
     timer.start()
+
+
+def _exit_now(code: int, why: str) -> None:
+    """End the process, and say why. A log that blocks doesn't hold that up."""
+    line = "%s. Acknowledged records are safe on the disk, but an object store may lack the latest"
+    telling = threading.Thread(target=logger.error, args=(line, why), name="last line", daemon=True)
+    try:
+        telling.start()
+        telling.join(LAST_LINE_S)
+    finally:
+        os._exit(code)
 
 
 class _UnhandledErrors:

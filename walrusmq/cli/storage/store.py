@@ -87,7 +87,7 @@ def _print(checked: CheckResult, snapshot_url: str) -> None:
     if segments := len(survey.missing) - len(survey.unstored):
         tell(f"a restore would lack {counted(segments, 'segment')}")
     if survey.unstored:
-        tell("a last upload is incomplete: keep the nodes' disks, start the cluster, and stop it again")
+        tell("a last upload is incomplete: keep the nodes' disks, start the cluster, and stop all nodes at once")
     if not (survey.missing or checked.corrupt_snapshot):
         tell("all objects are intact")
 
