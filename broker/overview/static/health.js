@@ -2,23 +2,26 @@
 
 import { cluster, holdings, STORE, sum } from "/cluster.js"
 import { $, fill, make, plural, short, size } from "/elements.js"
+import { route } from "/routes.js"
 
 const CLASSES = { problem: "bad", warning: "warn" }
 
 /** Advice in which commands stand between backticks. */
 const withCode = text => text.split(/`(walrusmq [^`]+)`/).map((part, at) => at % 2 ? make("code", {}, part) : part)
 
-/** Warnings would fill a phone's screen. The top line and problems are never folded. */
-let isFolded = matchMedia("(max-width: 700px)").matches
+const IS_PHONE = matchMedia("(max-width: 700px)").matches
+let wantsFolded = null
 
+/** Warnings would fill a phone's screen, or push a topic's records off it. The top line and problems are never folded. */
 function drawFold() {
+  const { kind, name } = route(), isFolded = wantsFolded ?? (IS_PHONE || (kind === "topics" && name !== null))
   const count = $("health").querySelectorAll("p + :is(.warn, .remark)").length
   $("health").classList.toggle("folded", isFolded)
 
   const button = $("fold")
   button.hidden = !count
   button.setAttribute("aria-expanded", String(!isFolded))
-  button.onclick = () => { isFolded = !isFolded; drawFold() }
+  button.onclick = () => { wantsFolded = !isFolded; drawFold() }
   fill(button, `${isFolded ? "Show" : "Hide"} ${plural(count, "finding")}`)
 }
 

@@ -189,6 +189,21 @@ def test_a_nightly_job_is_no_warning_and_a_phone_folds_the_findings(tmp_path):
         eventually(lambda: f"with {warnings.count()} warning" in page.inner_text("#health .warn:first-child"))
 
 
+def test_a_topics_view_folds_the_findings(tmp_path):
+    with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
+        with Producer(nodes.bootstrap) as producer:
+            producer.send("orders", "tea", timestamp_ms=int(time.time() - 50 * 3600) * 1000)
+        admin.reset_group("forgotten", "earliest", "orders")
+        page.goto(f"http://{nodes.nodes[1].http}/")
+
+        line = page.locator("#health .warn", has_text="forgotten")
+        line.wait_for()
+        page.evaluate("location.hash = '#/topics/orders'")
+        line.wait_for(state="hidden")
+        page.click("#fold")
+        line.wait_for()
+
+
 def test_a_young_topic_on_one_node_shows_its_records_and_where_its_groups_are(tmp_path):
     with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
         with Producer(nodes.bootstrap) as producer:
