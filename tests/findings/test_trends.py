@@ -18,12 +18,11 @@ from walrusmq.broker.diagnosis import backlogs
 from walrusmq.broker.groups.read_meter import ReadMeter
 from walrusmq.broker.monitoring import unmoved_offsets
 from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_outlook
-from walrusmq.client import BrokerError
+from walrusmq.client import ConnectError
 from walrusmq.findings.applications import Lag, behind
 from walrusmq.findings.arrivals import SPANS_S
 from walrusmq.findings.stuck_groups import Backlog, Suspect
 from walrusmq.findings.trends import Outlook, Trend, find_trend
-from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.clients import UnmovedOffsets
 from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequest,
@@ -330,10 +329,10 @@ async def test_a_rate_goes_with_its_offsets(tmp_path, monkeypatch, forget):
         assert offsets.read_per_s("g", "t", node.clock.now_ms()) is None
 
 
-@pytest.mark.parametrize(("code", "is_told"), [("UNSUPPORTED_VERSION", False), ("REQUEST_TIMED_OUT", True)])
-async def test_an_unknown_heading_is_reported_unless_the_broker_never_tells(capsys, code, is_told):
+@pytest.mark.parametrize(("reason", "is_told"), [(ConnectError.VERSION, False), (ConnectError.REFUSED, True)])
+async def test_an_unknown_heading_is_reported_unless_the_broker_never_tells(capsys, reason, is_told):
     async def refuse(_):
-        raise BrokerError(ErrorCode[code], "asking")
+        raise ConnectError(reason, "", "asking")
 
     assert await find_outlook(SimpleNamespace(ask=refuse), "g") == Outlook()
     assert ("is unknown" in capsys.readouterr().err) == is_told

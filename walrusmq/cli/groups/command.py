@@ -123,8 +123,9 @@ async def list_groups(as_json: bool, bootstrap: Servers) -> None:
 @json_option
 @bootstrap_option
 async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
-    """Show the members of a group, its lag in each partition, and why it has rebalanced.
+    """Show a group's members, lag and rebalances.
 
+    The lag is shown for each partition, and each rebalance with its cause.
     BEHIND is the age of the first unread record. Finding it needs permission to read the topic.
     """
     from walrusmq.client.admin.admin import Admin
@@ -235,9 +236,10 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Se
 @json_option
 @destructive_bootstrap_option
 async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, bootstrap: Servers) -> None:
-    """Delete a group's offsets of a topic that it no longer reads.
+    """Forget a topic that a group no longer reads.
 
-    A consumer group may keep running, unless a member subscribes to the topic. A share group must be stopped first.
+    This deletes the group's offsets in the topic. A consumer group may keep running, unless a member subscribes to the
+    topic. A share group must be stopped first.
     """
     from walrusmq.client.admin.admin import Admin
 

@@ -6,10 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import listed, tell
-from walrusmq.client.errors import BrokerError, ClientError, check
+from walrusmq.client.errors import ClientError, ConnectError, check
 from walrusmq.findings import wording
 from walrusmq.findings.trends import Outlook
-from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin
@@ -23,7 +22,7 @@ async def find_outlook(admin: Admin, group: str) -> Outlook:
         response = await admin.ask(DescribeClusterRequest(outlook_of=group))
         check(response.error_code, f"group {group}", response.error_message)
     except ClientError as error:
-        if not (isinstance(error, BrokerError) and error.code is ErrorCode.UNSUPPORTED_VERSION):
+        if not (isinstance(error, ConnectError) and error.reason == ConnectError.VERSION):
             tell(f"Where the lag is heading is unknown: {explained(error)}", err=True)
         return Outlook()
 

@@ -96,7 +96,7 @@ async def skip(
     as_json: bool,
     bootstrap: Servers,
 ) -> int:
-    """Get a group past a bad record, and keep that as a dead letter.
+    """Skip a bad record, and keep it as a dead letter.
 
     Without --offset, this only shows the next records of the partitions in which the group doesn't move. With it, the
     group continues after that record. Records between its committed offset and that one are kept too, in a second
