@@ -204,6 +204,7 @@ class Node:
         self.image.subscribe(self._follow_access)
         verdict = await startup.open_logs(self._stop.close_metadata_log)
         self.apply_changed_settings()
+        self._settings_log.follow()
         self.image.subscribe(self._follow_settings)
 
         await self._bind_ports()

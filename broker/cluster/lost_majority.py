@@ -34,12 +34,14 @@ from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.stored_image import stored_image
 from walrusmq.broker.metadata.tails import stored_of
+from walrusmq.broker.metadata.value_changes import removal_effects
 from walrusmq.broker.metadata.values_in_effect import pins_before_removal
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
 from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.raft.configuration import Configuration, decode_configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
+from walrusmq.findings.finding import Finding
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
@@ -72,6 +74,8 @@ class Loss:
     """The other surviving members."""
     stranded: Counter[str]
     """Per topic, the number of partitions with records that only lost nodes held."""
+    setting_effects: tuple[Finding, ...] = ()
+    """The settings that are pinned, or that change."""
 
 
 class StoppedMember:
@@ -152,7 +156,9 @@ class StoppedMember:
             for topic, _, partition in self._image.partitions()
             if offsets_only_on(self._image, partition, lost)
         )
-        return Loss(voters, frozenset(lost), frozenset(everybody - {self.node_id} - set(lost)), stranded)
+        kept = frozenset(everybody - {self.node_id} - set(lost))
+        effects = tuple(removal_effects(self._image, sorted(lost)))
+        return Loss(voters, frozenset(lost), kept, stranded, effects)
 
     def recover(self, loss: Loss) -> None:
         """Drop the lost nodes, effective at the next start. Raises the errors in `UNUSABLE`."""

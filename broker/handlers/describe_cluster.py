@@ -13,8 +13,11 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
+from walrusmq.broker.metadata import differences
+from walrusmq.broker.metadata.value_changes import removal_effects
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import Outcome, handles
+from walrusmq.findings.finding import to_wire
 from walrusmq.protocol.errors import (
     ErrorCode,
     KafkaError,
@@ -28,6 +31,7 @@ from walrusmq.protocol.messages.describe_cluster import (
     DescribeClusterRequest,
     DescribeClusterResponse,
     ReplicaDetails,
+    ReportedWarning,
 )
 
 BROKERS = 1
@@ -42,6 +46,9 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
     handler then returns a coroutine.
     """
     response = _build_response(request, context)
+    if (request.explains_settings or request.removed_nodes) and not response.error_code:
+        _explain_settings(request, response, context)
+
     if request.clients.node_id != NO_NODE and not response.error_code:
         return _with_clients(request.clients, response, context)
     if request.diagnoses and not response.error_code:
@@ -51,6 +58,20 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
     if request.include_details and not response.error_code:
         return _with_details(request, response, context)
     return response
+
+
+def _explain_settings(request: DescribeClusterRequest, response: DescribeClusterResponse, context: Context) -> None:
+    node = context.node
+    if request.explains_settings:
+        unstated = differences.values_without_live_node(node.me.node_id, node.image, node.settings)
+        response.unstated_values = to_wire(unstated)
+        response.run_time_values = [
+            ReportedWarning(what=finding.what, advice=finding.advice)
+            for finding in differences.run_time_values(node.image, node.settings)
+        ]
+
+    if removed := sorted(node.image.nodes.keys() & request.removed_nodes):
+        response.removal_effects = to_wire(removal_effects(node.image, removed))
 
 
 async def _with_clients(
@@ -121,7 +142,8 @@ async def _add_replicas(response: DescribeClusterResponse, context: Context) -> 
 def _build_response(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:
     try:
         _check_endpoint_type(request.endpoint_type)
-        if request.include_details or request.diagnoses or request.clients.node_id != NO_NODE:
+        is_about_settings = request.explains_settings or request.removed_nodes
+        if request.include_details or request.diagnoses or is_about_settings or request.clients.node_id != NO_NODE:
             context.access.require(DESCRIBE, CLUSTER)
         if request.outlook_of:
             context.access.require(DESCRIBE, GROUP, request.outlook_of)

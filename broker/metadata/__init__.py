@@ -18,5 +18,6 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
 - The nodes' ``profiles`` decide the ``cluster_values`` of settings. ``capabilities`` compares them for a new node.
   A node builds its ``own_profile``, and reports its ``differences`` from the others.
   Values for single nodes are ``contenders``, from which each node works out the same ``values_in_effect``.
+  ``value_changes`` says how those change, and what a removal would do to them.
 - ``pending_balance`` is what the balancer still has to do.
 """

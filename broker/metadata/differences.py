@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.cluster_values import statements_of
 from walrusmq.broker.metadata.commands import ALL_NODES
-from walrusmq.broker.metadata.values_in_effect import DATA_SETTINGS, clusters_text, meaning_of, run_time_texts
+from walrusmq.broker.metadata.values_in_effect import (
+    DATA_SETTINGS,
+    clusters_text,
+    default_text,
+    meaning_of,
+    texts_in_effect,
+)
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, SETTINGS, Settings
 from walrusmq.broker.settings.sources import Source
-from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS
-from walrusmq.findings.finding import Finding, warning
+from walrusmq.findings.finding import Finding, Verdict, warning
 from walrusmq.findings.wording import command
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image_parts import NodeImage
     from walrusmq.broker.metadata.image_state import ImageState
+    from walrusmq.broker.metadata.profiles import StatedValue
 
 
 def of_node(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
@@ -62,10 +69,32 @@ def contended_values(node_id: int, image: ImageState, settings: Settings) -> Ite
 
 def unstated_values(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
     """Report the cluster's values that have stayed, although no member states them any more."""
-    for name in _unstated_names(image, settings):
+    for name in _unstated_names(image.nodes.values(), settings):
         what = f"the cluster keeps {_pair(name, settings.value(name))}, although no node was started with it"
-        steps = [_how_to_edit(name, SETTINGS[name].default, image), *_how_to_reset(name, node_id, image)]
-        yield warning(what, f"to return to the default, {', and '.join(steps)}")
+        yield warning(what, _how_to_keep_or_end(name, node_id, image))
+
+
+def values_without_live_node(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """Report the `unstated_values`, and the cluster's values that only dead members state."""
+    yield from unstated_values(node_id, image, settings)
+
+    unstated = _unstated_names(image.nodes.values(), settings)
+    for name in _unstated_names(image.live_nodes, settings):
+        if name not in unstated:
+            what = f"the cluster has {_pair(name, settings.value(name))} only from a node that is down"
+            yield warning(what, _how_to_keep_or_end(name, node_id, image))
+
+
+def run_time_values(image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """Name the cluster settings that `walrusmq node set` or a removal has set, and no live member states alike."""
+    stated = {(value.name, meaning_of(value.name, value.text)) for value in _stated_by(image.live_nodes)}
+    for name in sorted(settings.for_all_nodes.keys() & CLUSTER_SETTINGS.keys()):
+        meaning = meaning_of(name, settings.text(name) or "")
+        is_default = meaning == meaning_of(name, default_text(name))
+        if settings.source(name) is Source.ALL_NODES and not is_default and (name, meaning) not in stated:
+            what = f"the cluster has {_pair(name, settings.value(name))}, which was set at run time"
+            advice = f"it stays, even through restarts, until you run {command('node set', name, '--reset')}"
+            yield Finding(Verdict.GOOD, what, advice)
 
 
 def omissions(node_id: int, image: ImageState, settings: Settings) -> Iterator[Finding]:
@@ -79,7 +108,7 @@ def omissions(node_id: int, image: ImageState, settings: Settings) -> Iterator[F
         yield warning(f"node {node_id} has lost protections in its last restart: {'; '.join(lost)}", advice)
 
     # A limit returns to its default while a long retention stays. Nobody has asked for that mix.
-    kept = ", ".join(_pair(name, settings.value(name)) for name in _unstated_names(image, settings))
+    kept = ", ".join(_pair(name, settings.value(name)) for name in _unstated_names(image.nodes.values(), settings))
     for former in node.former_profile.settings:
         if kept and former.keeps < former.default_keeps and settings.source(former.name) is Source.DEFAULT:
             what = f"node {node_id} has lost {former.name}={former.text} in its last restart, while {kept} stays"
@@ -127,30 +156,31 @@ def differing_values(image: ImageState) -> Iterator[Finding]:
 
 def compare_values(image: ImageState) -> dict[str, dict[int, Any]]:
     """For each cluster setting that is given anywhere, what its value in effect means on each member."""
-    of_cluster = {name: value.text for name, value in image.cluster_values.items()}
-    for_all = image.node_configs.get(ALL_NODES, {})
-    given = {}
-    for node_id, stated in statements_of(image.nodes).items():
-        if stated is not None:
-            own = {name: value.text for name, value in stated.items() if not value.keeps}
-            given[node_id] = of_cluster | own | for_all | run_time_texts(image, node_id)
-
-    compared = {}
-    for name in sorted(CLUSTER_SETTINGS.keys() & set().union(*given.values())):
-        default = EFFECTIVE_DEFAULTS.get(name) or meaning_of(name, clusters_text(image, name))
-        compared[name] = {
-            node_id: meaning_of(name, texts[name]) if name in texts else default for node_id, texts in given.items()
-        }
-    return compared
+    given = {node_id: texts for node_id in image.nodes if (texts := texts_in_effect(image, node_id)) is not None}
+    return {
+        name: {node_id: meaning_of(name, texts.get(name, default_text(name))) for node_id, texts in given.items()}
+        for name in sorted(set().union(*given.values()))
+    }
 
 
-def _unstated_names(image: ImageState, settings: Settings) -> list[str]:
-    stated = {name for values in statements_of(image.nodes).values() for name in values or ()}
+def _stated_by(nodes: Iterable[NodeImage]) -> list[StatedValue]:
+    profiles = [node.profile for node in nodes if node.profile is not None]
+    return [value for profile in profiles for value in profile.settings if value.name in CLUSTER_SETTINGS]
+
+
+def _unstated_names(nodes: Iterable[NodeImage], settings: Settings) -> list[str]:
+    """The settings that have the cluster's value and not the default, although none of these nodes states them."""
+    stated = {value.name for value in _stated_by(nodes)}
     return [
         name
         for name, value in settings.from_cluster.items()
         if name not in stated and value != SETTINGS[name].default and settings.source(name) is Source.CLUSTER
     ]
+
+
+def _how_to_keep_or_end(name: str, node_id: int, image: ImageState) -> str:
+    steps = [_how_to_edit(name, SETTINGS[name].default, image), *_how_to_reset(name, node_id, image)]
+    return f"if you want it, add it to all nodes' settings. To return to the default, {', and '.join(steps)}"
 
 
 def _pair(name: str, value: object) -> str:

@@ -8,16 +8,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.metadata.cluster_values import keeps_all_of, next_values, statements_of
+from walrusmq.broker.metadata.cluster_values import Statements, keeps_all_of, next_values, statements_of
 from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.contenders import SHARED
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, SETTINGS
 from walrusmq.broker.settings.scopes import keeps_as_much
+from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_state import ImageState
+    from walrusmq.broker.metadata.profiles import StatedValue
 
 DATA_SETTINGS = {name for name, setting in CLUSTER_SETTINGS.items() if setting.keeps is not None}
+TIMESTAMP_TYPE = "log.message.timestamp.type"
+APPEND_TIME = "LogAppendTime"
+"""It is no data setting, but without it retention deletes new records that have old timestamps."""
 
 
 def meaning_of(name: str, text: str) -> Any:
@@ -35,6 +40,23 @@ def clusters_text(image: ImageState, name: str) -> str:
     if name in image.cluster_values:
         return image.cluster_values[name].text
     return SETTINGS[name].render(SETTINGS[name].default) or ""
+
+
+def default_text(name: str) -> str:
+    """The value that applies if none is given."""
+    return EFFECTIVE_DEFAULTS.get(name) or SETTINGS[name].render(SETTINGS[name].default) or ""
+
+
+def texts_in_effect(image: ImageState, node_id: int) -> dict[str, str] | None:
+    """A member's values of the cluster settings that are given anywhere. None if the image lacks its profile."""
+    node = image.nodes.get(node_id)
+    if node is None or node.profile is None:
+        return None
+
+    texts = {name: value.text for name, value in image.cluster_values.items()}
+    texts |= {value.name: value.text for value in node.profile.settings if not value.keeps}
+    texts |= image.node_configs.get(ALL_NODES, {}) | run_time_texts(image, node_id)
+    return {name: text for name, text in texts.items() if name in CLUSTER_SETTINGS}
 
 
 def run_time_texts(image: ImageState, node_id: int) -> dict[str, str]:
@@ -58,19 +80,33 @@ def run_time_texts(image: ImageState, node_id: int) -> dict[str, str]:
 
 
 def pins_before_removal(image: ImageState, node_id: int) -> Iterator[SetConfigs]:
-    """Yield commands that set those values at run time which a node's removal would lower.
+    """Yield commands that set those values at run time without which a node's removal could delete records.
 
-    There are none from `Feature.EDITED_SETTINGS` on. The rule before it can take a removal for an agreement.
+    The rule before `Feature.EDITED_SETTINGS` can take a removal for an agreement. Both rules drop `APPEND_TIME`.
     """
     before = statements_of(image.nodes)
     after = {other: stated for other, stated in before.items() if other != node_id}
+    values = next_values(image.cluster_values, before, after, image.feature_level)
 
-    for name, value in next_values(image.cluster_values, before, after, image.feature_level).items():
-        can_pin = name in DATA_SETTINGS and SETTINGS[name].is_changeable
-        is_pinned = name in image.node_configs.get(ALL_NODES, {})
-        if can_pin and not is_pinned and not keeps_all_of(value, image.cluster_values.get(name)):
+    lowered = [
+        name
+        for name, value in values.items()
+        if name in DATA_SETTINGS and not keeps_all_of(value, image.cluster_values.get(name))
+    ]
+    if _loses_append_time(image, values.get(TIMESTAMP_TYPE), after):
+        lowered.append(TIMESTAMP_TYPE)
+
+    for name in lowered:
+        if SETTINGS[name].is_changeable and name not in image.node_configs.get(ALL_NODES, {}):
             pin = NamedValue(name=name, value=clusters_text(image, name))
             yield SetConfigs(resource_type=ResourceType.BROKER, name=ALL_NODES, configs=[pin])
+
+
+def _loses_append_time(image: ImageState, next_value: StatedValue | None, staying: Statements) -> bool:
+    """Whether a member that stays has taken `APPEND_TIME` from the cluster, and would no longer get it."""
+    is_taken = any(stated is not None and TIMESTAMP_TYPE not in stated for stated in staying.values())
+    is_kept = next_value is not None and next_value.text == APPEND_TIME
+    return is_taken and not is_kept and clusters_text(image, TIMESTAMP_TYPE) == APPEND_TIME
 
 
 def _keeping_most(name: str, texts: list[str]) -> str | None:

@@ -106,6 +106,7 @@ def held_back_level(node: Subject) -> Iterator[Finding]:
 def differing_settings(node: Subject) -> Iterator[Finding]:
     """Report this node's settings that don't apply or were left out, and those in which the members differ."""
     yield from differences.of_node(node.node_id, node.services.image, node.services.settings)
+    yield from differences.values_without_live_node(node.node_id, node.services.image, node.services.settings)
     yield from differences.differing_values(node.services.image)
     yield from differences.differing_capabilities(node.services.image)
 

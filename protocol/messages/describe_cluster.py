@@ -45,6 +45,10 @@ class DescribeClusterRequest(Request["DescribeClusterResponse"]):
     """The nodes whose details the client has checked itself, so that the ``warnings`` needn't repeat them."""
     outlook_of: str = field(String, "0+", tag=FIRST_OWN_TAG + 42)
     """If it names a group, the response has that group's ``outlook``. Versions before 0.11 leave it empty."""
+    explains_settings: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 43)
+    """Fill in the response's ``unstated_values`` and ``run_time_values``. Versions before 0.11 don't."""
+    removed_nodes: list[int] = field(Array(Int32), "0+", tag=FIRST_OWN_TAG + 44)
+    """Fill in the ``removal_effects`` that removing these nodes would have. Versions before 0.11 don't."""
 
 
 @struct
@@ -239,3 +243,8 @@ class DescribeClusterResponse:
     """Whether the node has looked for ``warnings``. Versions before 0.7 can't."""
     warnings: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 41)
     outlook: GroupOutlook = field(GroupOutlook, "0+", tag=FIRST_OWN_TAG + 42)
+    unstated_values: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 43)
+    run_time_values: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 44)
+    """These two name the values in effect that are neither the default nor stated by a live node."""
+    removal_effects: list[ReportedWarning] = field(Array(ReportedWarning), "0+", tag=FIRST_OWN_TAG + 45)
+    """What a removal would do to the cluster's settings."""

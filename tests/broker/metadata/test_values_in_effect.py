@@ -151,7 +151,7 @@ def search(level, name, at_start, *limits):
 
 def follow(advice, state, node_id):
     """Do what a warning says."""
-    for step in advice.replace("(empty)", "").partition(", ")[2].split(", and "):
+    for step in advice.replace("(empty)", "").rpartition(". To ")[2].partition(", ")[2].split(", and "):
         if found := re.fullmatch(rf"start all nodes with {state.name}=(\S*)", step):
             for each in state.stated:
                 state = state.start(each, found[1])

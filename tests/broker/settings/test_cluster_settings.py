@@ -1,8 +1,10 @@
 """Running nodes with different settings: what they delete, refuse and log."""
 
+import asyncio
 import logging
 
 import pytest
+from support.nodes.doctor import complaints, shown_by_both
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import members, put, roll
 from support.timing.long_leases import LONG_LEASES
@@ -13,6 +15,9 @@ from walrusmq.broker.cluster.errors import JoinRefused
 from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions.deletion_log import MAX_LINES_OF_TOPIC
+from walrusmq.cli import main
+from walrusmq.cli.doctor.command import diagnose
+from walrusmq.client.network.servers import Servers
 
 
 def joining(folder, founder, **given):
@@ -73,6 +78,77 @@ async def test_a_restart_without_its_settings_names_the_lost_logins_and_limits_o
     ]
     assert found == [[], lost, [], lost, []]
     assert all(caplog.text.count(line) == 2 for line in lost)
+
+
+def logged_changes(caplog):
+    return [(record.levelname, record.message) for record in caplog.records if " changes " in record.message]
+
+
+async def run_command(node, *words):
+    assert await asyncio.to_thread(main, [*words, "--bootstrap", node.bootstrap_servers]) == 0
+
+
+async def test_each_change_of_a_value_in_effect_is_logged_once_with_its_cause(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "walrusmq.settings")
+    for given in ({}, {"log_retention_ms": 1000, "num_partitions": 2}, {"log_retention_ms": 1000, "num_partitions": 2}):
+        async with running_node(tmp_path, **given):
+            pass
+    async with running_node(tmp_path, **given) as node:
+        await run_command(node, "node", "set", "log.retention.ms", "2000")
+
+    risk = "which can delete or refuse more"
+    assert logged_changes(caplog) == [
+        ("WARNING", f"the start of node 1 changes log.retention.ms from 604800000 to 1000, {risk}"),
+        ("INFO", "the start of node 1 changes num.partitions from 1 to 2"),
+        ("INFO", "a setting at run time changes log.retention.ms from 1000 to 2000"),
+    ]
+
+
+async def test_a_reverted_policy_that_stays_is_named_with_the_ways_to_keep_and_to_end_it(tmp_path, capsys):
+    async with running_node(tmp_path, log_cleanup_policy="compact") as node:
+        assert await complaints(node) == []
+
+    async with running_node(tmp_path) as node:
+        await shown_by_both(node, "keeps log.cleanup.policy=compact", "start all nodes with log.cleanup.policy=delete")
+        await run_command(node, "node", "get", "num.partitions")
+        assert capsys.readouterr().err == ""
+        await run_command(node, "node", "get")
+        assert "=compact, although no node was started with it: if you want it, add" in capsys.readouterr().err
+
+
+@pytest.mark.medium
+async def test_a_value_that_only_a_dead_node_states_is_named(tmp_path):
+    async with running_node(tmp_path / "1", **LONG_LEASES) as one:
+        async with joining(tmp_path / "2", one, log_retention_ms="forever"):
+            assert not list(differences.values_without_live_node(1, one.image, one.settings))
+
+        await until(lambda: not one.image.is_live(2))
+        await shown_by_both(one, "log.retention.ms=-1 only from a node that is down", "add it to all nodes")
+
+
+@pytest.mark.slow
+async def test_removing_the_founder_says_what_changes_and_pins_what_keeps_records(tmp_path, caplog, capsys):
+    given = {"message_max_bytes": 5_000_000, "log_message_timestamp_type": "LogAppendTime"}
+    async with running_node(tmp_path / "1", **given, **LONG_LEASES) as one, joining(tmp_path / "2", one) as two:
+        await run_command(two, "node", "remove", "1")
+        await until(lambda: 1 not in two.image.nodes)
+
+        said = capsys.readouterr().err
+        assert "the removal changes message.max.bytes from 5000000 to 1048588, which can" in said
+        assert "the removal pins log.message.timestamp.type=LogAppendTime" in said
+        assert "`walrusmq node set log.message.timestamp.type --reset" in said
+        assert two.settings.log_message_timestamp_type == "LogAppendTime"
+        assert [line.partition(" from ")[0] for _, line in logged_changes(caplog)] == [
+            "the removal of node 1 changes message.max.bytes"
+        ]
+
+        await run_command(two, "node", "get")
+        assert "=LogAppendTime, which was set at run time" in capsys.readouterr().err
+        findings = await diagnose(Servers(two.bootstrap_servers))
+        assert [finding.verdict for finding in findings if "LogAppendTime" in finding.what] == ["ok"]
+
+        await run_command(two, "node", "set", "log.message.timestamp.type", "--reset")
+        await until(lambda: two.settings.log_message_timestamp_type == "CreateTime")
 
 
 async def test_a_leader_follows_a_retention_that_is_set_for_another_node(tmp_path):

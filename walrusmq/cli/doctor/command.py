@@ -162,13 +162,17 @@ async def _check_cluster(admin: Admin, bootstrap: Servers) -> AsyncIterator[list
 
 async def _ask_for_warnings(admin: Admin, examined: list[int]) -> list[Finding] | None:
     """The findings that only nodes can make, or None if the node that answers is too old to make any."""
-    request = DescribeClusterRequest(diagnoses=True, examined_nodes=examined)
+    request = DescribeClusterRequest(diagnoses=True, examined_nodes=examined, explains_settings=True)
     try:
         response = await admin.ask(request, node=examined[0] if examined else None)
     except ClientError as error:
         return [warning("load, producers and groups weren't checked", explained(error))]
 
-    return from_wire(response.warnings) if response.is_diagnosed else None
+    if not response.is_diagnosed:
+        return None
+
+    notes = [Finding(Verdict.GOOD, note.what, note.advice) for note in response.run_time_values]
+    return from_wire(response.warnings) + notes
 
 
 def file_limit(maximum: int) -> Finding:

@@ -18,6 +18,7 @@ from walrusmq.client.network.servers import Servers
 from walrusmq.findings.cluster import UP, replicas_warning
 from walrusmq.findings.placement import removal_warning
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 if TYPE_CHECKING:
@@ -212,11 +213,14 @@ def _was_typed() -> bool:
 async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool, may_ask: bool = False) -> None:
     """Ask until the node is removed, and show the progress. Raises Failed."""
     node_id = request.broker_id
-    cluster = await walrusmq_cluster(admin, include_copies=True)
+    question = DescribeClusterRequest(include_details=True, include_copies=True, removed_nodes=[node_id])
+    cluster = await walrusmq_cluster(admin, request=question)
     nodes = {node.node_id: node for node in cluster.details}
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
 
+    for effect in cluster.removal_effects:
+        tell(f"warning: {effect.what}: {effect.advice}", err=True)
     if caution := removal_warning(nodes[node_id], nodes.values()):
         tell(f"warning: {caution}", err=True)
     if caution := replicas_warning(nodes[node_id], cluster):

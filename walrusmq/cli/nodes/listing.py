@@ -100,16 +100,16 @@ async def walrusmq_nodes(admin: Admin, asked: int | None = None) -> dict[int, No
 
 
 async def walrusmq_cluster(
-    admin: Admin, asked: int | None = None, *, include_copies: bool = False
+    admin: Admin, asked: int | None = None, request: DescribeClusterRequest | None = None
 ) -> DescribeClusterResponse:
     """The cluster as reported by node ``asked``, or by any node if that is None. Raises Failed unless it is WalrusMQ.
 
     Each command that needs WalrusMQ calls this first, because its requests mean something else to Kafka. There,
     removing a node unregisters a live broker, and a rollover cancels a reassignment.
+
+    A ``request`` must ask for the details, and may ask for more.
     """
-    cluster = await _ask_for_details(
-        admin, DescribeClusterRequest(include_details=True, include_copies=include_copies), asked
-    )
+    cluster = await _ask_for_details(admin, request or DescribeClusterRequest(include_details=True), asked)
     if not cluster.details:
         raise Failed("this command needs WalrusMQ, and the broker is another kind, such as Kafka: use that one's tools")
     return cluster

@@ -112,6 +112,7 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
             f"  {', '.join(topics[:MAX_TOPICS_SHOWN])}{more}.",
         ]
 
+    lines += [f"- Settings: {effect.what}: {effect.advice}." for effect in loss.setting_effects]
     return "\n".join([*lines, ""])
 
 

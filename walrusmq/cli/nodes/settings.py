@@ -14,7 +14,7 @@ from walrusmq.broker.settings import SETTINGS
 from walrusmq.broker.settings.scopes import CLUSTER_SYNONYM, Scope
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, is_secret_name, unknown_setting
 from walrusmq.broker.settings.value_types import HIDDEN
-from walrusmq.cli.nodes.listing import walrusmq_nodes
+from walrusmq.cli.nodes.listing import walrusmq_cluster
 from walrusmq.cli.output.configs import DEFAULT, OF_BROKER, described_configs, source_text
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
@@ -23,7 +23,7 @@ from walrusmq.client.admin.admin import Admin
 from walrusmq.client.configs import BROKER
 from walrusmq.client.errors import ClientError
 from walrusmq.findings.cluster import UP
-from walrusmq.protocol.messages.describe_cluster import NodeDetails
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, NodeDetails
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsResourceResult
 
 _URL_WITH_LOGIN = re.compile(r"(?s)\A(?>.*?://)[^@?]*+[@?]")
@@ -44,7 +44,10 @@ Values = dict[NodeValue, list[int]]
 
 async def show_settings(admin: Admin, names: Sequence[str], *, shows_defaults: bool, as_json: bool) -> None:
     """Print these settings, or else all. Raises Failed."""
-    nodes = await walrusmq_nodes(admin)
+    cluster = await walrusmq_cluster(
+        admin, request=DescribeClusterRequest(include_details=True, explains_settings=True)
+    )
+    nodes = {node.node_id: node for node in cluster.details}
     found = await _collect(admin, nodes)
 
     names = [KAFKAS_NAMES.get(name, name) for name in names]
@@ -57,10 +60,13 @@ async def show_settings(admin: Admin, names: Sequence[str], *, shows_defaults: b
 
     if as_json:
         click.echo(json.dumps({name: _as_json(name, found[name]) for name in names}, indent=2))
-        return
+    else:
+        rows = [_row(name, value, ids, len(nodes)) for name in names for value, ids in found[name].items()]
+        show_table(("SETTING", "NODES", "VALUE", "SOURCE"), rows, key_columns=2)
 
-    rows = [_row(name, value, ids, len(nodes)) for name in names for value, ids in found[name].items()]
-    show_table(("SETTING", "NODES", "VALUE", "SOURCE"), rows, key_columns=2)
+    for note in (*cluster.unstated_values, *cluster.run_time_values):
+        if any(f" {name}=" in note.what for name in names):
+            tell(f"note: {note.what}: {note.advice}", err=True)
 
 
 async def _collect(admin: Admin, nodes: Mapping[int, NodeDetails]) -> dict[str, Values]:
