@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import base64
-import json
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from json.encoder import encode_basestring
+from typing import TYPE_CHECKING
 
 import click
 
@@ -63,24 +63,19 @@ def shown_line(record: Record) -> bytes:
 
 def json_line(record: Record) -> bytes:
     """All fields. Bytes that aren't text are in base64, under a name that says so: ``"value_base64"``."""
-    fields: dict[str, Any] = {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        **_as_json("key", record.key),
-        **_as_json("value", record.value),
-    }
-    if record.headers:
-        fields["headers"] = [
-            {**_as_json("name", _name_bytes(name)), **_as_json("value", value)} for name, value in record.headers
-        ]
-    return json_text(fields)
+    topic, partition, offset, timestamp, key, value, headers = record
+    return escape_json(
+        f'{{"topic": {encode_basestring(topic)}, "partition": {partition}, "offset": {offset}, '
+        f'"timestamp": {timestamp}, {_as_json("key", key)}, {_as_json("value", value)}'
+        f"{_headers_as_json(record) if headers else ''}}}"
+    )
 
 
-def json_text(value: object) -> bytes:
-    """JSON on one line, which is safe for a terminal."""
-    return escape_json(json.dumps(value, ensure_ascii=False))
+def _headers_as_json(record: Record) -> str:
+    objects = (
+        f"{{{_as_json('name', _name_bytes(name))}, {_as_json('value', value)}}}" for name, value in record.headers
+    )
+    return f', "headers": [{", ".join(objects)}]'
 
 
 def escape_json(line: str) -> bytes:
@@ -132,13 +127,14 @@ def _with_braces(template: str) -> str:
     return _PERCENT.sub(lambda found: "%" if found[1] == "%" else f"{{{PERCENT_FIELDS[found[1]]}}}", literal)
 
 
-def _as_json(name: str, value: bytes | None) -> dict[str, str | None]:
+def _as_json(name: str, value: bytes | None) -> str:
+    """A field of a JSON object."""
     if value is None:
-        return {name: None}
+        return f'"{name}": null'
     try:
-        return {name: value.decode()}
+        return f'"{name}": {encode_basestring(value.decode())}'
     except UnicodeDecodeError:
-        return {name + BASE64: base64.b64encode(value).decode()}
+        return f'"{name}{BASE64}": "{base64.b64encode(value).decode()}"'
 
 
 def _time(record: Record) -> str:

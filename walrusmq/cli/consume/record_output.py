@@ -176,19 +176,22 @@ class Printer:
             return
         lines: list[bytes] = []
         try:
-            if isinstance(self._format_line, DecodingLine):
+            format_line = self._format_line
+            if isinstance(format_line, DecodingLine):
                 async with self._committing:  # a commit during this wait would count these records as printed
-                    await self._format_line.prepare(records)
-            lines += (self._format_line(record) + self._ending for record in records)
+                    await format_line.prepare(records)
+                format_line = format_line.prepared_line
+            lines += map(format_line, records)
         except ValueError as error:
             raise Failed(str(error)) from None
         finally:
             if self._group is not None:  # records that failed to format must stay uncommitted too
                 self._drop_delivered(self.output.consumed_bytes())
-                ends = [*accumulate(map(len, lines), initial=self.output.written_bytes)][1:]
+                sizes = (len(line) + len(self._ending) for line in lines)
+                ends = [*accumulate(sizes, initial=self.output.written_bytes)][1:]
                 where = TopicPartition(records[0].topic, records[0].partition)
                 self._printed.append(Printed(where, [record.offset for record in records], ends))
-        await self.output.write(b"".join(lines))
+        await self.output.write(self._ending.join([*lines, b""]))
 
     async def commit(self) -> None:
         """Commit the records that the output's reader has taken so far. A failure is only reported."""

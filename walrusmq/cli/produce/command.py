@@ -21,7 +21,8 @@ from walrusmq.cli.produce.deliveries import Deliveries, sending
 from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, format_of
-from walrusmq.cli.produce.record_input import PAUSE_S, RECORDS_PER_STEP, Input
+from walrusmq.cli.produce.record_input import PAUSE_S, Input
+from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.topic_fit import RetentionWatch, TopicFit
 from walrusmq.cli.records.key_places import KeyPlaces
 from walrusmq.cli.records.record_schemas import json_encoder
@@ -209,7 +210,7 @@ async def produce(
         target = Target(admin, topic, defaults, keeps_partitions=not repartition)
         for number, sent in enumerate(given, 1):
             await target.prepare(0)
-            await deliveries.send(number, target.placed(sent))
+            await deliveries.send_step(target.placed(Step.of([(number, *sent)])))
         if not given:
             try:
                 await _send_input(records, syntax, target, deliveries, TopicFit(compression, defaults.key))
@@ -256,7 +257,7 @@ async def _send_input(
     stream = file or sys.stdin
     if stream is None:
         raise Failed("there is no value to send, and standard input is closed")
-    if stream.isatty():
+    if is_typed := stream.isatty():
         click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
 
     source = Input(stream.fileno())
@@ -272,27 +273,25 @@ async def _send_input(
         if chunk is None:
             continue
 
-        for number, sent in reader.feed(chunk):
-            its_need = 0 if sent.partition is None else sent.partition + 1
-            if not records or its_need > needed:
+        progress = source.progress()
+        for step in reader.steps(chunk):
+            if not records or step.count_partitions() > needed:
                 deliveries.unit = reader.unit
-                needed = max(needed, its_need)
+                needed = max(needed, step.count_partitions())
                 await target.prepare(needed)
                 if not records:
                     await fit.check(target.admin, syntax.topic)
 
-            if sent.timestamp_ms is not None and 0 <= sent.timestamp_ms < retention.safe_from_ms:
-                await retention.check(sent.timestamp_ms)
+            await retention.check(step)
+            await deliveries.send_step(target.placed(step))
 
-            await deliveries.send(number, target.placed(sent))
-            records += 1
-            if records % RECORDS_PER_STEP == 0:
-                await asyncio.sleep(0)
+            records += len(step.numbers)
+            if not is_typed:
+                BAR.show(f"sending: {counted(records, 'record')}", *progress)
+            await asyncio.sleep(0)
 
         if not chunk:
             return
-        if not stream.isatty():
-            BAR.show(f"sending: {counted(records, 'record')}", *source.progress())
 
 
 class Target:
@@ -348,29 +347,43 @@ class Target:
                 err=True,
             )
 
-    def placed(self, sent: InputRecord) -> InputRecord:
-        """Apply the options to a record.
+    def placed(self, step: Step) -> Step:
+        """Apply the options to some records.
 
-        In the result, the partition either exists or is None (the producer chooses).
+        In the result, each partition either exists or is None (the producer chooses).
         """
-        key = self._defaults.key if sent.key is None else sent.key
-        partition = sent.partition
-        if partition is None or not self._keeps_partitions:
-            partition = self._defaults.partition
-        elif self._places_all_by_key or partition >= self._partitions:
-            partition = partition % self._partitions if key is None else None  # keyless records keep their order
-        elif key is not None:
-            self._kept_places.add(key, partition)
+        key, _, headers, partition, _ = self._defaults
+        if key is not None:
+            self._has_own_keys |= any(own is not None for own in step.keys)
+            step = step._replace(keys=[key if own is None else own for own in step.keys])
+        if headers:
+            self._has_own_headers |= any(step.headers)
+            step = step._replace(headers=[own or headers for own in step.headers])
 
-        self._has_own_keys |= sent.key is not None
-        self._has_own_headers |= bool(sent.headers)
-        return InputRecord(key, sent.value, sent.headers or self._defaults.headers, partition, sent.timestamp_ms)
+        if not self._keeps_partitions:
+            return step._replace(partitions=[partition] * len(step.numbers))
+
+        needed = step.count_partitions()
+        stay = not self._places_all_by_key and needed <= self._partitions
+        if not needed or (stay and self._kept_places.is_full):
+            return step
+        return step._replace(partitions=[*map(self._partition_for, step.keys, step.partitions)])
+
+    def _partition_for(self, key: bytes | None, partition: int | None) -> int | None:
+        if partition is None:
+            return None
+        if self._places_all_by_key or partition >= self._partitions:
+            return partition % self._partitions if key is None else None  # keyless records keep their order
+
+        if key is not None:
+            self._kept_places.add(key, partition)
+        return partition
 
     def warn(self) -> None:
         """Say what the user may not expect. Call this after the last record, since a new topic grows until then."""
-        if self._has_own_keys and self._defaults.key is not None:
+        if self._has_own_keys:
             tell("--key had no effect on the records that have a key of their own.", err=True)
-        if self._has_own_headers and self._defaults.headers:
+        if self._has_own_headers:
             tell("--header had no effect on the records that have headers of their own.", err=True)
 
         if not self._kept_places.fit(self._partitions):

@@ -77,7 +77,12 @@ class Columns:
                 raise UnreadableText(f"after --rename-column, {count} columns would be named {shown(name)}")
 
     def name_cells(self, cells: list[str]) -> Row:
-        """Cells beyond the header get names too, except for empty ones at the end. Raises UnreadableText."""
+        """A row by the names of its columns. Raises UnreadableText."""
+        fitted = self.fit(cells)
+        return dict(zip(self._names, fitted, strict=False))
+
+    def fit(self, cells: list[str]) -> list[str]:
+        """Give names to the cells beyond the header, but drop empty ones at the end. Raises UnreadableText."""
         width = len(cells)
         while width > self._width and not cells[width - 1].strip():
             width -= 1
@@ -87,7 +92,7 @@ class Columns:
                 self._add("")
             self._check_skipped(self._names)
 
-        return dict(zip(self._names, cells[:width], strict=False))
+        return cells[:width]
 
     def _add(self, given: str) -> None:
         number = len(self._names) + 1

@@ -190,9 +190,15 @@ class Footers:
         self._sparse_columns: set[int] = set()
 
     def is_usual(self, cells: list[str]) -> bool:
-        """A quick test that spares most rows the others: the row is full, and begins as an earlier one did."""
+        """A quick test that spares most rows the others: it begins as an earlier one did, and has no new gaps."""
         first = cells[0].strip()
-        return all(map(str.strip, cells)) and classify(first) in self._first_kinds and not _TOTAL.match(first)
+        if not first or classify(first) not in self._first_kinds or _TOTAL.match(first):
+            return False
+        if all(map(str.strip, cells)):
+            return True
+
+        blanks = {at for at, cell in enumerate(cells) if not cell.strip()}
+        return len(blanks) < len(cells) - 1 and blanks <= self._sparse_columns
 
     def learn(self, cells: list[str]) -> None:
         """Note a row that is data."""

@@ -43,7 +43,15 @@ def _lines(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tup
     return tuple(spans)
 
 
+def _require_text(name: str) -> None:
+    try:
+        name.encode()
+    except UnicodeEncodeError:
+        raise click.BadParameter("a column's name must be valid UTF-8") from None
+
+
 def _columns(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, ...]:
+    _require_text(text or "")
     names = () if text is None else tuple(name.strip() for name in text.split(","))
     if "" in names or len(set(names)) < len(names):
         raise click.BadParameter("each column needs a name of its own, as in id,price")
@@ -53,6 +61,7 @@ def _columns(_: click.Context, __: click.Parameter, text: str | None) -> tuple[s
 def _renamed(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
     renamed: dict[str, str] = {}
     for text in texts:
+        _require_text(text)
         old, _equals, new = map(str.strip, text.rpartition("="))
         if not old or not new or old in renamed:
             raise click.BadParameter("it must look like 'Unit Price=unit_price', once for each column")

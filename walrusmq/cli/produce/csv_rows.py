@@ -1,14 +1,14 @@
-"""Turns the lines of a CSV file into rows by column name. It refuses a file that could be misread. No I/O."""
+"""Turns the lines of a CSV file into rows of cells. It refuses a file that could be misread. No I/O."""
 
 from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NoReturn
 
 from walrusmq.cli.produce import csv_conflicts
-from walrusmq.cli.produce.csv_columns import Columns, NewNames, Row
+from walrusmq.cli.produce.csv_columns import Columns, NewNames
 from walrusmq.cli.produce.csv_layout import (
     DELIMITERS,
     Footers,
@@ -77,6 +77,9 @@ class CsvReader:
         self._skipped_quotes = csv_conflicts.SkippedQuotes()
         self._sampled_lines = 0
         self._sampled_characters = 0
+        self._unsplit: list[str] = []
+        """The text that ``_splitter`` reads next."""
+        self._splitter: Iterator[list[str]] = iter(())
         self._begun: list[str] = []
         self._begun_characters = 0
         self._ending = ""
@@ -92,7 +95,8 @@ class CsvReader:
 
         self._names: list[str] = []
         """The header as the file has it."""
-        self._columns = Columns([], note, NewNames())
+        self.columns = Columns([], note, NewNames())
+        """It has a name for each cell of a row."""
         self._max_width = 0
         """The header's width with the empty cells at its end."""
         self._names_line = 0
@@ -104,27 +108,29 @@ class CsvReader:
         """The rows that are held back, with their lines."""
         csv.field_size_limit(MAX_ROW_CHARACTERS)
 
-    def parse(self, number: int, content: bytes) -> Iterator[Row]:
-        """Yield the rows that this line, with its ending, completes. Raises UnreadableText."""
+    def parse(self, number: int, content: bytes) -> Iterable[list[str]]:
+        """The rows that this line, with its ending, completes. Iterate to their end. Raises UnreadableText."""
         try:
             line = content.decode()
         except UnicodeDecodeError:
             example = "latin-1" if "\ufffd" in content.decode("cp1252", "replace") else "cp1252"
             raise UnreadableText(f"line {number} isn't UTF-8: name its encoding, as in --encoding {example}") from None
 
+        if self._sample is None:
+            return self._rows(number, line)
+
         if number < (self._header_line or 0):
             if len(self._above) < SAMPLE_LINES and len(line) <= MAX_ROW_CHARACTERS // SAMPLE_LINES:
                 self._above.append((number, line))
         elif number == 1 and (declared := _DECLARED_DELIMITER.fullmatch(line.rstrip("\r\n"))):
             self._delimiter = self._delimiter or declared[1]
-        elif self._sample is None:
-            yield from self._rows(number, line)
         elif self._sample or line.strip():
             self._sample.append((number, line))
             self._sampled_lines += bool(line.strip(DELIMITERS + " \r\n"))
             self._sampled_characters += len(line) + SAMPLE_LINES  # empty lines take room too
             if self._sampled_lines >= SAMPLE_LINES or self._sampled_characters > MAX_ROW_CHARACTERS:
-                yield from self._read_sample()
+                return self._read_sample()
+        return ()
 
     def skip(self, number: int, content: bytes) -> None:
         """Leave out a line. Raises UnreadableText if a row or the header needs it."""
@@ -149,7 +155,7 @@ class CsvReader:
         if self._has_quotes is not False:
             self._skipped_quotes.skip(number, line, self._delimiter or ",")
 
-    def finish(self) -> Iterator[Row]:
+    def finish(self) -> Iterator[list[str]]:
         """Yield the remaining rows. Raises UnreadableText."""
         yield from self._read_sample()
 
@@ -168,7 +174,7 @@ class CsvReader:
         advice = f"add --skip-lines {lines} to leave it out, or --header-line {self._names_line} to send every row"
         raise UnreadableText(f"line {line} looks like a row of totals or a footer: {advice}")
 
-    def _read_sample(self) -> Iterator[Row]:
+    def _read_sample(self) -> Iterator[list[str]]:
         if self._sample is None:
             return
 
@@ -180,6 +186,7 @@ class CsvReader:
             )
 
         self._delimiter = self._delimiter or find_delimiter(sample, self._quoting)
+        self._open_splitter()
         self._start = Sample(sample, self._delimiter, self._quoting)
         if self._start.may_be_split_at_spaces():
             self._note("Each line is sent as one cell. If spaces separate the columns, add --delimiter ' '.")
@@ -191,14 +198,31 @@ class CsvReader:
             else:
                 yield from self._rows(number, line)
 
-    def _rows(self, number: int, line: str) -> Iterator[Row]:
+    def _rows(self, number: int, line: str) -> Iterable[list[str]]:
         if self._skipped_quotes.open_line:
             self._skipped_quotes.check(number, line, self._delimiter or ",")
 
         cells = self._cells(number, line)
         if cells is None:
-            return
+            return ()
+        if not self._is_usual(cells):
+            return self._examine(number, line, cells)
 
+        self._ending = line[-1]
+        self._follows_gap = False
+        return (cells,)
+
+    def _is_usual(self, cells: list[str]) -> bool:
+        """A quick test that spares most rows `_examine`, which would find nothing."""
+        return (
+            self._has_rows
+            and len(cells) == len(self._names)
+            and not (self._footer or self._cut_line or self._ending == "\r")
+            and cells[0].strip("\ufeff ") != self._names[0]
+            and self._footers.is_usual(cells)
+        )
+
+    def _examine(self, number: int, line: str, cells: list[str]) -> Iterator[list[str]]:
         has_text = any(map(str.strip, cells))
         if has_text:
             self._check_ending(number, line, cells)
@@ -270,11 +294,11 @@ class CsvReader:
                 f"or --header-line {self._names_line} if it is data"
             )
 
-    def _hold_footer(self, cells: list[str]) -> Iterator[Row]:
+    def _hold_footer(self, cells: list[str]) -> Iterator[list[str]]:
         """Yield this row and those held back, unless they could all be the file's footer."""
         named = cells if any(map(str.strip, cells[len(self._names) :])) else cells[: len(self._names)]
         if not self._footer and self._footers.is_usual(named):
-            yield self._columns.name_cells(named)
+            yield self.columns.fit(named)
             return
 
         self._footer.append((self.line, named))
@@ -287,7 +311,7 @@ class CsvReader:
         for line, held in self._footer:
             self.line = line
             self._footers.learn(held)
-            yield self._columns.name_cells(held)
+            yield self.columns.fit(held)
         self._footer.clear()
 
     def _cells(self, number: int, line: str) -> list[str] | None:
@@ -310,19 +334,22 @@ class CsvReader:
             self._begun.clear()
         return cells
 
+    def _open_splitter(self) -> None:
+        self._splitter = csv.reader(
+            iter(self._unsplit.pop, None),
+            delimiter=self._delimiter or ",",
+            quoting=self._quoting,
+            skipinitialspace=self._has_spaces,
+            strict=True,
+        )
+
     def _split(self, text: str) -> list[str] | None:
+        self._unsplit.append(text)
         try:
-            rows = csv.reader(
-                [text],
-                delimiter=self._delimiter or ",",
-                quoting=self._quoting,
-                skipinitialspace=self._has_spaces,
-                strict=True,
-            )
-            return next(rows, [])
-        except csv.Error as error:
-            if str(error) == "unexpected end of data":
-                return None
+            return next(self._splitter)
+        except IndexError:  # it has asked for a further line
+            return None
+        except csv.Error:
             raise UnreadableText(f"line {self.line} has text after a closing quote{NO_QUOTES}") from None
 
     def _check_joined_lines(self, last: str) -> None:
@@ -349,6 +376,7 @@ class CsvReader:
             return
 
         self._has_spaces = len(names) > 1 and all(cell.startswith(" ") for cell in cells[1 : len(names)])
+        self._open_splitter()
         if self._has_spaces and self._has_quotes is not False:
             names = [name.removeprefix('"').removesuffix('"') for name in names]
         if self._may_title_be_header():
@@ -388,7 +416,7 @@ class CsvReader:
 
     def _name_columns(self, names: list[str], max_width: int) -> None:
         self._names = names
-        self._columns = Columns(names, self._note, self._new_names)
+        self.columns = Columns(names, self._note, self._new_names)
         self._max_width = max_width
         self._names_line = self.line
 

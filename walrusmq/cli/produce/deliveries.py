@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from walrusmq.cli.parsing.commands import Failed, report
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
+from walrusmq.cli.produce.record_steps import Step
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 MAX_PENDING_RECORDS = 100_000
 """Sending pauses when the oldest unacknowledged record is this many records behind."""
+UNPACED_BYTES = 16 << 10
+"""While no leader is backlogged, the producer's pacer is asked only after this much."""
 MAX_LISTED_RANGES = 20
 """The most line ranges that an error lists. With keys, one failed partition can affect thousands of ranges."""
 CLOSE_TIMEOUT_S = 0.1
@@ -66,7 +69,9 @@ class Deliveries:
         self._producer = producer
         self._topic = topic
         self.unit = unit
-        self._pending: deque[tuple[int, Delivery]] = deque()
+        self._pending: deque[Delivery] = deque()
+        self._numbers: deque[int] = deque()
+        """Those of the pending records."""
         self._settled = 0
         """The number of the last record that has left the queue of pending ones."""
         self._lost = Ranges()
@@ -79,24 +84,40 @@ class Deliveries:
 
     async def send(self, number: int, sent: InputRecord) -> Delivery:
         """Hand a record to the producer. Raises the error of an earlier record that failed."""
+        await self.send_step(Step.of([(number, *sent)]))
+        return self._pending[-1]
+
+    async def send_step(self, step: Step) -> None:
+        """Like `send`, for several records."""
         from walrusmq.client.errors import BufferFull
 
-        while True:
-            if len(self._pending) < MAX_PENDING_RECORDS:
-                # Don't use `enqueue`: if it were cancelled after accepting the record, the record would go uncounted.
+        while len(self._pending) >= MAX_PENDING_RECORDS:
+            await self._make_room()
+
+        # Don't use `enqueue`: if it were cancelled after accepting a record, the record would go uncounted.
+        producer = self._producer
+        unpaced_bytes = 0
+        for number, key, value, headers, partition, timestamp_ms in zip(*step, strict=True):
+            delivery = None
+            while delivery is None:
                 try:
-                    delivery = self._producer.send_nowait(
-                        self._topic, sent.value, sent.key, sent.partition, sent.timestamp_ms, sent.headers
-                    )
+                    delivery = producer._send_checked(self._topic, partition, timestamp_ms, key, value, headers)
                 except BufferFull:
                     if not self._pending:
                         raise
-                else:
-                    self._pending.append((number, delivery))
-                    await self._producer._keep_pace(delivery, has_choice=sent.key is None and sent.partition is None)
-                    return delivery
-            await self._wait_for_oldest()
-            self.check()
+                    await self._make_room()
+
+            self._pending.append(delivery)
+            self._numbers.append(number)
+
+            unpaced_bytes -= len(key or b"") + len(value or b"")
+            if unpaced_bytes <= 0 or headers:
+                await producer._keep_pace(delivery, has_choice=key is None and partition is None)
+                unpaced_bytes = 0 if producer._is_backlogged else UNPACED_BYTES
+
+    async def _make_room(self) -> None:
+        await self._wait_for_oldest()
+        self.check()
 
     def check(self) -> None:
         """Count the finished records. Raises the error of the first that failed."""
@@ -127,16 +148,24 @@ class Deliveries:
 
     async def _wait_for_oldest(self) -> None:
         is_done = asyncio.Event()
-        self._pending[0][1].add_done_callback(lambda _: is_done.set())
+        self._pending[0].add_done_callback(lambda _: is_done.set())
         await is_done.wait()
         self._collect()
 
     def _collect(self) -> None:
-        while self._pending and self._pending[0][1].done():
+        pending = self._pending
+        while pending and pending[0].done():
+            batch = pending[0].batch
             self._settle_oldest()
 
+            while batch.error is None and pending and pending[0].batch is batch:  # these were stored with it
+                pending.popleft()
+                self._settled = self._numbers.popleft()
+                self.count += 1
+
     def _settle_oldest(self) -> None:
-        number, delivery = self._pending.popleft()
+        delivery = self._pending.popleft()
+        number = self._numbers.popleft()
         if not delivery.done():
             self._unconfirmed.add(number, self._settled)
         elif (problem := delivery.exception()) is None:

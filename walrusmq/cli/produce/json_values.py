@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from enum import Enum, auto
 from itertools import islice
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from walrusmq.runtime.text.saved_text import MAX_LINE_BYTES, UnreadableText
 
@@ -23,6 +23,7 @@ _STRING = r'"(?:[^"\\]++|\\.)*+"?'
 _PART = re.compile(_STRING + r"|[,\[{]")
 _STRING_OR_BLANKS = re.compile(rf"({_STRING})|[ \t\r\n]+")
 _BLANKS = re.compile("[ \t\r\n\ufeff]*")  # each of several joined files may have a byte order mark
+_GAP_BEFORE_OBJECT = re.compile(r"[ \t\r\n]*+(,?)[ \t\r\n]*+(?=\{)")
 _CUT_NUMBER = re.compile(r"[0-9.eE+-]*\Z")
 
 
@@ -30,8 +31,10 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"JSON has no {name}")
 
 
-# Only the text is used, so numbers aren't converted.
-_decode = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=_refuse_constant).raw_decode
+# Numbers keep their text, and an object is a tuple of pairs, which shows a repeated name.
+_decode = json.JSONDecoder(
+    object_pairs_hook=tuple, parse_int=str, parse_float=str, parse_constant=_refuse_constant
+).raw_decode
 
 
 class _Place(Enum):
@@ -80,31 +83,54 @@ def _name_cause(error: json.JSONDecodeError) -> str:
 class JsonSplitter:
     """Takes UTF-8 in chunks. With ``opens_array``, a stream that is one array gives its items."""
 
-    def __init__(self, *, opens_array: bool) -> None:
-        self.line = 1
-        """Where the latest value begins."""
+    def __init__(self, *, opens_array: bool, first_line: int = 1) -> None:
+        self._text = ""
+        self._at = 0
+        """Where the latest value begins in the text."""
+        self._counted = 0
+        self._line = first_line
+        """The line at ``_counted``."""
         self._place = _Place.START if opens_array else _Place.BETWEEN_VALUES
         self._decoder = codecs.getincrementaldecoder("utf-8")("surrogateescape")
         self._pieces: list[str] = []
         self._held = 0
         self._wanted = 0
 
-    def feed(self, chunk: bytes, *, is_last: bool) -> Iterator[str]:
-        """Yield the text of each value that this chunk completes. Raises UnreadableText."""
+    @property
+    def line(self) -> int:
+        """Where the latest value begins. Lines are counted only on demand."""
+        self._line += self._text.count("\n", self._counted, self._at)
+        self._counted = self._at
+        return self._line
+
+    def feed(self, chunk: bytes, *, is_last: bool) -> Iterator[tuple[str, Any]]:
+        """Yield the text and the content of each value that this chunk completes. Raises UnreadableText.
+
+        In the content, an object is a tuple of pairs, and a number is its text.
+        """
         self._pieces.append(self._decoder.decode(chunk, is_last))
         self._held += len(self._pieces[-1])
         if self._held < self._wanted and not is_last:
             return
 
-        text = "".join(self._pieces)
+        self._line = self.line
+        self._text = text = "".join(self._pieces)
+        self._counted = 0
         at = self._skip_marks(text, 0)
-        while at < len(text) and (end := self._end_of_value(text, at, is_last=is_last)) is not None:
-            yield text[at:end]
 
-            self.line += text.count("\n", at, end)
-            is_item = self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM)
-            self._place = _Place.AFTER_ITEM if is_item else _Place.BETWEEN_VALUES
-            at = self._skip_marks(text, end)
+        is_item = self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM)
+        comma = "," if is_item else ""
+        before, after = (_Place.NEXT_ITEM, _Place.AFTER_ITEM) if is_item else (_Place.BETWEEN_VALUES,) * 2
+        while at < len(text) and (found := self._value_at(text, at, is_last)):
+            content, end = found
+            yield text[at:end], content
+
+            if (gap := _GAP_BEFORE_OBJECT.match(text, end)) and gap[1] == comma:
+                self._place = before
+                at = self._at = gap.end()
+            else:
+                self._place = after
+                at = self._skip_marks(text, end)
 
         self._hold(text[at:])
         if is_last and self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM, _Place.AFTER_ITEM):
@@ -123,8 +149,7 @@ class JsonSplitter:
         while True:
             blanks = _BLANKS.match(text, at)
             assert blanks is not None
-            self.line += blanks[0].count("\n")
-            at = blanks.end()
+            at = self._at = blanks.end()
 
             match self._place, text[at : at + 1]:
                 case _, "":
@@ -156,13 +181,13 @@ class JsonSplitter:
             return f"line {line} is cut off within a string"
         return f"line {line} isn't valid JSON ({cause})"
 
-    def _end_of_value(self, text: str, at: int, *, is_last: bool) -> int | None:
-        """None if the value may go on in the next chunk."""
+    def _value_at(self, text: str, at: int, is_last: bool) -> tuple[Any, int] | None:
+        """A value's content and its end. None if it may go on in the next chunk."""
         if at == 0 and has_too_many_parts(text[: self._wanted]):
             raise UnreadableText(f"line {self.line} begins a value of more than {MAX_PARTS:,} items and fields")
 
         try:
-            _, end = _decode(text, at)
+            found = _decode(text, at)
         except json.JSONDecodeError as error:
             is_cut = error.msg.startswith("Unterminated") or len(text) - error.pos <= CUT_TOKEN_CHARACTERS
             if is_cut and not is_last:
@@ -173,10 +198,11 @@ class JsonSplitter:
         except RecursionError:
             raise UnreadableText(f"line {self.line} is nested too deeply") from None
 
+        end = found[1]
         if text[end - 1] in '"]}':
-            return end
+            return found
         if _CUT_NUMBER.match(text, end) and not is_last:
             return None
         if text[end : end + 1] not in " \t\r\n,]":  # 2024-01-31 isn't three numbers
             raise UnreadableText(f"line {self.line} isn't valid JSON (text after a value)")
-        return end
+        return found

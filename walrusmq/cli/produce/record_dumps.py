@@ -8,7 +8,10 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Callable, Iterator
+from codecs import BOM_UTF8
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice, repeat
 from typing import Any, NamedTuple
 
 from walrusmq.cli.consume.record_lines import BASE64
@@ -20,8 +23,11 @@ MAX_RECORD_BYTES = MAX_LINE_BYTES
 """The limit for an object that is spread over several lines."""
 MAX_PARTITION = 2**31 - 1
 MAX_TIMESTAMP_MS = 2**63 - 1
+MAX_LAYOUTS = 16
+"""How many lists of field names are remembered. Most dumps have one or two."""
 MAX_SHOWN_CHARACTERS = 40
 """An error quotes this much of a field's name."""
+MAX_SHOWN_NAMES = 10
 SECONDS = range(10**9, 10**10)
 """Timestamps from 2001 to 2286 in seconds. As ms, they would be in early 1970."""
 
@@ -45,6 +51,7 @@ INCOMPLETE = {
     ),
 }
 """Fields which show that a dump can't restore its records."""
+NOT_UTF_8 = "isn't UTF-8: save the file as UTF-8"
 EXACT_DUMP = "`walrusmq consume TOPIC --json` keeps all bytes"
 FROM_KAF = f"is from kaf, which loses binary data and can't tell null from empty: {EXACT_DUMP}"
 FROM_KAFKACTL = (
@@ -54,6 +61,10 @@ REPLACED = f"has U+FFFD, which tools write in place of binary data. It is sent a
 
 Headers = tuple[tuple[str, bytes | None], ...]
 Fields = dict[str, Any]
+Columns = tuple[
+    Sequence[bytes | None], Sequence[bytes | None], Sequence[Headers], Sequence[int | None], Sequence[int | None]
+]
+"""Each field of `InputRecord`, for several records."""
 
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
@@ -84,6 +95,16 @@ class _NeedsText(Exception):
     """Raised to fall back to `_as_written`, because `json` has lost a value's original text or a repeated field."""
 
 
+class _Layout(NamedTuple):
+    """What follows from the names of a record's fields."""
+
+    is_kcats: bool
+    is_rpks: bool
+    is_foreign: bool
+    """Whether another tool has written it."""
+    has_value: bool
+
+
 class DumpReader:
     """Turns lines into records. An object may take several lines, as rpk and jq print it.
 
@@ -99,6 +120,8 @@ class DumpReader:
         self._warned: set[str] = set()
         self._content_only = content_only
         self._missing_value = missing_value
+        self._layouts: dict[tuple[str, ...], _Layout] = {}
+        """By the names of the fields."""
         self._begun = bytearray()
         self._depth = 0
 
@@ -110,13 +133,14 @@ class DumpReader:
     def parse(self, line: bytes) -> InputRecord | None:
         """The record that ends with this line, if one does. Raises BadRecord."""
         if not self._begun:
-            line = line.removeprefix("\ufeff".encode())  # each of several joined files may have a byte order mark
+            line = line.removeprefix(BOM_UTF8)  # each of several joined files may have a byte order mark
         if not (bare := line.strip()):
             return None
         if not self._begun and not bare.startswith(b"{"):
             raise OtherJson("isn't a JSON object")
 
-        _check_size(line)
+        if len(line) > MAX_PARTS:
+            _check_parts(line)
         if not self._begun and bare.endswith(b"}"):
             try:
                 return self._record(line)
@@ -139,12 +163,32 @@ class DumpReader:
         whole = bytes(self._begun)
         self._begun.clear()
         self._depth = 0
-        _check_size(whole)
+        _check_parts(whole)
         try:
             return self._record(whole)
         except json.JSONDecodeError as error:
             place = f"column {error.colno}" + (f" of its line {error.lineno}" if error.lineno > 1 else "")
             raise BadRecord(f"isn't valid JSON ({error.msg.removesuffix(' at').lower()} at {place})") from None
+
+    def parse_alike(self, lines: Sequence[bytes]) -> Columns | None:
+        """Convert lines together, if each is a whole record, and all have one layout that `parse` has met.
+
+        Otherwise the result is None, and `parse` must take each line, which also finds the one that is wrong.
+        """
+        if self._begun or not self._layouts or max(map(len, lines)) > MAX_PARTS:
+            return None
+
+        texts = [line.decode("utf-8", "surrogateescape") for line in lines]
+        with suppress(ValueError, RecursionError, _NeedsText):
+            records, ends = zip(*map(_scan, texts, repeat(0)), strict=True)
+            if ends != tuple(map(len, texts)) or set(map(type, records)) != {dict}:
+                return None
+
+            layout, *others = set(map(self._layouts.get, set(map(tuple, records))))
+            if layout and not others and not (layout.is_foreign and any(map(_has_replacement, texts))):
+                return self._convert(layout, records)
+
+        return None
 
     def parse_item(self, text: str) -> InputRecord:
         """The record in an item of an array, which is valid JSON. Raises BadRecord."""
@@ -172,42 +216,55 @@ class DumpReader:
     def _from_fields(self, fields: Fields, text: str) -> InputRecord:
         if tool := tool_of(fields):
             fields = self._from_export(tool, fields, text)
+            layout = self._recognise(fields)._replace(is_foreign=True)
+        elif (known := self._layouts.get(names := tuple(fields))) is not None:
+            layout = known
+        else:
+            layout = self._recognise(fields)
+            if len(self._layouts) < MAX_LAYOUTS and len(text) <= MAX_PARTS:
+                self._layouts[names] = layout
 
+        if layout.is_foreign:
+            self._check_losses(layout, text)
+        (key,), (value,), (headers,), (partition,), (timestamp_ms,) = self._convert(layout, [fields])
+        return InputRecord(key, value, headers, partition, timestamp_ms)
+
+    def _recognise(self, fields: Fields) -> _Layout:
+        """Tell from its names who has written a record. Raises BadRecord."""
         is_kcats = "payload" in fields and fields.keys() >= PLACE
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
-        known = KCAT_FIELDS if is_kcats else OUR_FIELDS
-        if "payload" in fields and fields.keys() >= KAF_FIELDS:
+        if fields.keys() >= KAF_FIELDS and "ts" not in fields:
             self._check_kafs(is_readable=is_kcats)
-        if self._content_only and INCOMPLETE.keys().isdisjoint(fields):
-            fields = self._content_of(fields, known)
 
+        known = KCAT_FIELDS if is_kcats else OUR_FIELDS
         if not known.issuperset(fields):
-            unknown = next(name for name in fields if name not in known)
-            if unknown in INCOMPLETE and fields.keys() >= PLACE:
-                raise BadRecord(INCOMPLETE[unknown])
-            raise OtherJson(f"has the field {_quoted(unknown)}, which records don't have")
+            self._check_unknown(fields, known)
 
+        has_value = is_kcats or "value" in fields or "value" + BASE64 in fields
+        return _Layout(is_kcats, is_rpks, is_foreign=is_kcats or is_rpks, has_value=has_value)
+
+    def _convert(self, layout: _Layout, records: Sequence[Fields]) -> Columns:
+        errors = "surrogateescape" if layout.is_kcats else "strict"
+        if layout.has_value:
+            values = _bytes_of_all(records, "payload" if layout.is_kcats else "value", errors)
+        else:
+            values = [self._for_missing_value(layout.is_rpks)] * len(records)
+
+        nothing = [None] * len(records)
+        timestamps_ms = (
+            nothing if self._content_only else _timestamps(records, "ts" if layout.is_kcats else "timestamp")
+        )
+        headers = [() if each.get("headers") is None else tuple(_headers(each["headers"], errors)) for each in records]
+        partitions = nothing if self._content_only else _numbers(records, "partition", MAX_PARTITION)
+        return _bytes_of_all(records, "key", errors), values, headers, partitions, timestamps_ms
+
+    def _check_losses(self, layout: _Layout, text: str) -> None:
         # rpk's JSON encoder writes this escape only in place of bytes that aren't UTF-8. It writes a real U+FFFD
         # unescaped.
-        if is_rpks and "\\ufffd" in text.replace("\\\\", ""):
+        if layout.is_rpks and "\\ufffd" in text.replace("\\\\", ""):
             raise BadRecord("held binary data, which rpk replaced with \\ufffd: use `walrusmq consume TOPIC --json`")
-
-        if (tool or is_kcats or is_rpks) and "\ufffd" in text:
+        if "\ufffd" in text:
             self._warn_once(REPLACED)
-
-        errors = "surrogateescape" if is_kcats else "strict"
-        value_name = "payload" if is_kcats else "value"
-        value = _bytes(fields, value_name, errors)
-        if value_name not in fields and value_name + BASE64 not in fields:
-            value = self._for_missing_value(is_rpks)
-
-        timestamp_ms = _number(fields, "ts" if is_kcats else "timestamp", MAX_TIMESTAMP_MS)
-        if timestamp_ms is not None and timestamp_ms in SECONDS and "offset" not in fields:
-            raise OtherJson('has a "timestamp" in seconds, but a record\'s is in ms')
-
-        headers = () if fields.get("headers") is None else tuple(_headers(fields["headers"], errors))
-        partition = _number(fields, "partition", MAX_PARTITION)
-        return InputRecord(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
 
     def _warn_once(self, text: str) -> None:
         if self._warn is not None and text not in self._warned:
@@ -232,21 +289,21 @@ class DumpReader:
             raise BadRecord(f"{FROM_KAF}. To send what it has, add --content-only")
         self._warn_once(FROM_KAF)
 
-    def _content_of(self, fields: Fields, known: frozenset[str]) -> Fields:
-        """The fields for ``content_only``. Content under a name that we don't know must not vanish in silence."""
-        content = {name: field for name, field in fields.items() if name in known and name not in NUMBERS}
-        has_value = not content.keys().isdisjoint(("value", "value" + BASE64, "payload"))
+    def _check_unknown(self, fields: Fields, known: frozenset[str]) -> None:
+        """Only ``content_only`` allows further fields. Even then, content under another name must not just vanish."""
+        unknown = [name for name in fields if name not in known]
+        if not self._content_only or not INCOMPLETE.keys().isdisjoint(fields):
+            if unknown[0] in INCOMPLETE and fields.keys() >= PLACE:
+                raise BadRecord(INCOMPLETE[unknown[0]])
+            raise OtherJson(f"has the field {_quoted(unknown[0])}, which records don't have")
 
-        for name in fields:
-            if name in known:
-                continue
-            if not has_value and self._missing_value and not fields.keys() >= PLACE:
-                advice = 'call the value "value", or leave out --json to store each object whole'
-                raise BadRecord(f'has no "value", so --content-only would drop its field {_quoted(name)}: {advice}')
-            if name.lower() in CONTENT_NAMES and name.lower() not in fields:
-                self._warn_once(f'has a field that --content-only leaves out, since it isn\'t spelt "{name.lower()}"')
+        has_value = "value" in fields or "value" + BASE64 in fields
+        if not has_value and self._missing_value and not fields.keys() >= PLACE:
+            advice = 'call the value "value", or leave out --json to store each object whole'
+            raise BadRecord(f'has no "value", so --content-only would drop its field {_quoted(unknown[0])}: {advice}')
 
-        return content
+        for name in sorted(CONTENT_NAMES.intersection(map(str.lower, unknown)) - fields.keys()):
+            self._warn_once(f'has a field that --content-only leaves out, since it isn\'t spelt "{name}"')
 
     def _for_missing_value(self, is_rpks: bool) -> bytes | None:
         if not (is_rpks or (self._content_only and self._missing_value)):
@@ -259,8 +316,14 @@ class DumpReader:
         return b"" if self._missing_value == "empty" else None
 
 
-def _check_size(data: bytes) -> None:
-    if len(data) > MAX_PARTS and has_too_many_parts(data.decode("latin-1")):
+def missing_key(name: str, kind: str, names: Iterable[str]) -> BadRecord:
+    """The error for a record that has only these names. ``kind`` is "field" or "column"."""
+    others = ", ".join(repr(other[:MAX_SHOWN_CHARACTERS]) for other in islice(names, MAX_SHOWN_NAMES))
+    return BadRecord(f"has no {kind} {name!r} for the key" + (f", but {others}" if others else ""))
+
+
+def _check_parts(data: bytes) -> None:
+    if has_too_many_parts(data.decode("latin-1")):
         raise BadRecord(f"has more than {MAX_PARTS:,} items and fields")
 
 
@@ -270,15 +333,25 @@ def _unique(pairs: list[tuple[str, Any]]) -> Fields:
     return fields
 
 
-_decode_whole = json.JSONDecoder(object_pairs_hook=_unique).decode
+_scan = json.JSONDecoder(object_pairs_hook=_unique).scan_once  # type: ignore[attr-defined]
+"""What ``raw_decode`` calls. Without a value, it raises StopIteration, which just ends a ``map``."""
+
+
+def _has_replacement(text: str) -> bool:
+    return "\ufffd" in text or "\\ufffd" in text
 
 
 def _quickly(text: str) -> Fields:
     """The fast path for parsing a record whose key and value are strings. `_as_written` handles the other cases."""
+    text = text.strip(" \t\r\n")
     try:
-        fields: Fields = _decode_whole(text)
-    except ValueError:  # a number may be too long for int()
+        found: tuple[Fields, int] = _scan(text, 0)
+    except (ValueError, StopIteration):  # a number may be too long for int()
         raise _NeedsText from None
+
+    fields, end = found
+    if end < len(text):
+        raise _NeedsText
     return fields
 
 
@@ -350,6 +423,20 @@ def fields_of(text: str) -> dict[str, str]:
     return fields
 
 
+def _bytes_of_all(records: Sequence[Fields], name: str, errors: str) -> list[bytes | None]:
+    """`_bytes` of each record. Plain text needs no call."""
+    other_name = name + BASE64
+    try:
+        return [
+            text.encode("utf-8", errors)
+            if type(text := fields.get(name)) is str and other_name not in fields
+            else _bytes(fields, name, errors)
+            for fields in records
+        ]
+    except UnicodeEncodeError:
+        raise BadRecord(NOT_UTF_8) from None
+
+
 def _bytes(fields: Fields, name: str, errors: str) -> bytes | None:
     if name + BASE64 not in fields:
         return _encoded(fields.get(name), errors)
@@ -373,15 +460,29 @@ def _encoded(value: object, errors: str) -> bytes | None:
     try:
         return value.encode("utf-8", errors)
     except UnicodeEncodeError:
-        raise BadRecord("isn't UTF-8: save the file as UTF-8") from None
+        raise BadRecord(NOT_UTF_8) from None
 
 
-def _number(fields: Fields, name: str, maximum: int) -> int | None:
-    if (number := fields.get(name)) is None or number == -1:  # Kafka's "none"
-        return None
-    if type(number) is not int or not 0 <= number <= maximum:
-        raise OtherJson(f'has a "{name}" that isn\'t a whole number from 0 to {maximum}')
-    return number
+def _numbers(records: Sequence[Fields], name: str, maximum: int) -> list[int | None]:
+    numbers = []
+    for fields in records:
+        number = fields.get(name)
+        if type(number) is not int or not 0 <= number <= maximum:
+            if number is not None and number != -1:  # Kafka's "none"
+                raise OtherJson(f'has a "{name}" that isn\'t a whole number from 0 to {maximum}')
+            number = None
+        numbers.append(number)
+
+    return numbers
+
+
+def _timestamps(records: Sequence[Fields], name: str) -> list[int | None]:
+    timestamps_ms = _numbers(records, name, MAX_TIMESTAMP_MS)
+    for fields in records:
+        if "offset" not in fields and (fields.get(name) or 0) > 0 and fields[name] in SECONDS:
+            raise OtherJson('has a "timestamp" in seconds, but a record\'s is in ms')
+
+    return timestamps_ms
 
 
 def _headers(headers: object, errors: str) -> Iterator[tuple[str, bytes | None]]:

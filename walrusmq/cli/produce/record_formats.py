@@ -2,34 +2,30 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.cli.produce.encoding_check import EncodingCheck
 from walrusmq.cli.produce.gzip_input import Unpacker
 from walrusmq.cli.produce.json_values import JsonSplitter, end_of_leading_json, on_one_line
-from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, InputRecord, OtherJson, fields_of
+from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, OtherJson, fields_of, missing_key
+from walrusmq.cli.produce.record_steps import RECORDS_PER_STEP, Flat, Numbered, Step, in_steps
 from walrusmq.cli.produce.tool_exports import tool_of
 from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
     from datetime import tzinfo
 
-    from walrusmq.cli.produce.csv_cells import CellReader
-    from walrusmq.cli.produce.csv_columns import Row
+    from walrusmq.cli.produce.csv_records import RowConverter
     from walrusmq.cli.produce.csv_rows import CsvReader
     from walrusmq.schemas.schema import FieldForm
 
 FORMATS = ("lines", "json", "jsonl", "csv")
 SUFFIXES = {".json": "json", ".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv", ".tsv": "csv"}
-MAX_SHOWN_NAMES = 10
 MAX_FOOTER_LINES = 10
 """If ``--skip-lines 90-`` leaves out more than this, the file may have grown since the option was chosen."""
-
-Numbered = tuple[int, InputRecord]
 
 
 class BadInput(Exception):
@@ -69,6 +65,13 @@ class Syntax(NamedTuple):
     columns: tuple[str, ...] = ()
     renamed: tuple[tuple[str, str], ...] = ()
 
+    def encoded(self, value: bytes) -> bytes:
+        """A value's JSON as the schema stores it, if there is one. Raises BadRecord."""
+        try:
+            return value if self.encode is None else self.encode(value)
+        except ValueError as error:
+            raise BadRecord(f"doesn't fit the schema: {error}") from None
+
 
 def format_of(path: str) -> str:
     """The format that a file's name stands for."""
@@ -91,16 +94,16 @@ class RecordReader:
         self._has_text = False
         self._items = 0
         self._first_line = 0
-        """Where the latest record begins."""
+        """Where the latest record of lines or of a dump begins."""
+        self._last_line = 0
 
         self._values: JsonSplitter | None = None
         self._table: CsvReader | None = None
-        self._cells: CellReader | None = None
-        self._unseen_columns = set(syntax.skipped_columns)
+        self._rows: RowConverter | None = None
         if self._dump is None and syntax.format in ("json", "jsonl"):
             self._values = JsonSplitter(opens_array=syntax.format == "json" or not syntax.is_chosen)
         elif self._dump is None and syntax.format == "csv":
-            from walrusmq.cli.produce import csv_cells, csv_columns, csv_rows
+            from walrusmq.cli.produce import csv_columns, csv_records, csv_rows
 
             self._table = csv_rows.CsvReader(
                 syntax.delimiter,
@@ -110,15 +113,7 @@ class RecordReader:
                 is_ragged=bool(syntax.is_ragged),
                 new_names=csv_columns.NewNames(syntax.columns, syntax.renamed, syntax.skipped_columns),
             )
-            if syntax.field_forms is not None:
-                self._cells = csv_cells.CellReader(
-                    syntax.field_forms,
-                    decimal=syntax.decimal,
-                    date_formats=syntax.date_formats,
-                    zone=syntax.zone,
-                    thousands=syntax.thousands,
-                    clock_change=syntax.clock_change,
-                )
+            self._rows = csv_records.RowConverter(self._table, syntax, note)
 
     @property
     def unit(self) -> str:
@@ -126,7 +121,12 @@ class RecordReader:
         return "line" if self._values is None else "item"
 
     def feed(self, chunk: bytes) -> Iterator[Numbered]:
-        """Yield each complete record with its number. An empty chunk is the end. Raises BadInput."""
+        """Like `steps`, but yields each record with its number."""
+        for step in self.steps(chunk):
+            yield from step.records()
+
+    def steps(self, chunk: bytes) -> Iterator[Step]:
+        """Yield the records that this chunk completes. An empty chunk is the end. Raises BadInput."""
         try:
             for piece in self._unpacker.feed(chunk):
                 yield from self._parse(piece, is_last=False)
@@ -135,83 +135,117 @@ class RecordReader:
         except UnreadableText as error:
             raise BadInput(str(error)) from None
         except BadRecord as error:
-            item = "" if self._values is None or self._items == self._first_line else f" (item {self._items})"
+            item = "" if self._values is None or self._items == self._line else f" (item {self._items})"
             advice = self._advice() if isinstance(error, OtherJson) else ""
-            raise BadInput(f"line {self._first_line}{item} {error}{advice}") from None
+            raise BadInput(f"line {self._line}{item} {error}{advice}") from None
+
+    @property
+    def _line(self) -> int:
+        """Where the latest record begins."""
+        splitter = self._values or self._table
+        return self._first_line if splitter is None else splitter.line
 
     def _warn_of_record(self, text: str) -> None:
-        self._note(f"Warning: line {self._first_line} {text}.")
+        self._note(f"Warning: line {self._line} {text}.")
 
-    def _parse(self, piece: bytes, *, is_last: bool) -> Iterator[Numbered]:
+    def _parse(self, piece: bytes, *, is_last: bool) -> Iterator[Step]:
         self._encoding_check.feed(piece, is_last=is_last)
         data = self._lines.as_utf8(piece, is_last=is_last)
 
         if self._dump is not None and not self._has_text and (start := data.lstrip()):
             self._has_text = True
             if start.startswith(b"["):
-                self._values = JsonSplitter(opens_array=True)
-                self._values.line += self._lines.count
+                self._values = JsonSplitter(opens_array=True, first_line=self._lines.count + 1)
 
         if self._values is not None:
-            for text in self._values.feed(data, is_last=is_last):
-                self._items += 1
-                self._first_line = self._values.line
-                yield self._items, self._from_json(text) if self._dump is None else self._dump.parse_item(text)
-        elif self._table is not None:
-            for row in self._rows(self._table, data, is_last=is_last):
-                self._first_line = self._table.line
-                self._items += 1
-                yield self._first_line, self._from_row(row)
-        else:
-            yield from self._parse_lines(data, is_last=is_last)
+            return in_steps(self._parse_values(self._values, data, is_last=is_last))
+        if self._table is not None and self._rows is not None:
+            return in_steps(self._parse_table(self._table, self._rows, data, is_last=is_last))
+        if self._dump is not None:
+            return self._parse_dump(self._dump, data, is_last=is_last)
+        return self._parse_text(data, is_last=is_last)
 
-    def _split_lines(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
-        for line in self._lines.split(data, is_last=is_last):
-            if is_last and self._lines.count == 1 and _has_lines_ending_in_cr(line):
+    def _split_lines(self, data: bytes, *, is_last: bool) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield up to a step's lines at a time, with the number of the first."""
+        for lines in self._lines.split(data, is_last=is_last):
+            is_only_line = is_last and self._lines.count == 1 and self._table is None
+            if is_only_line and _has_lines_ending_in_cr(lines[0]):
                 raise BadInput(
                     "the lines end in CR alone: for a table add --format csv, or send one record with --file"
                 )
-            yield line
 
-    def _rows(self, table: CsvReader, data: bytes, *, is_last: bool) -> Iterator[Row]:
-        for line in self._lines.split(data, is_last=is_last):
-            number = self._lines.count
-            if any(number in span for span in self._syntax.skipped_lines):
-                table.skip(number, line)
+            first = self._lines.count - len(lines) + 1
+            for at in range(0, len(lines), RECORDS_PER_STEP):
+                yield first + at, lines[at : at + RECORDS_PER_STEP]
+
+    def _parse_values(self, values: JsonSplitter, data: bytes, *, is_last: bool) -> Iterator[Flat]:
+        for text, content in values.feed(data, is_last=is_last):
+            self._items += 1
+            if self._dump is None:
+                yield self._from_json(text, content)
             else:
-                yield from table.parse(number, line)
+                yield self._items, *self._dump.parse_item(text)
+
+    def _parse_table(self, table: CsvReader, rows: RowConverter, data: bytes, *, is_last: bool) -> Iterator[Flat]:
+        skipped = self._syntax.skipped_lines
+        for first, lines in self._split_lines(data, is_last=is_last):
+            for number, line in enumerate(lines, first):
+                if skipped and any(number in span for span in skipped):
+                    table.skip(number, line)
+                    continue
+
+                for cells in table.parse(number, line):
+                    yield rows.convert(cells)
+
         if is_last:
-            yield from table.finish()
-            for text in self._closing_notes():
+            yield from map(rows.convert, table.finish())
+            for text in (*rows.closing_notes(), *self._notes_on_skipped_lines()):
                 self._note(text)
 
-    def _closing_notes(self) -> Iterator[str]:
-        for name in sorted(self._unseen_columns):
-            yield f"--skip-column {name!r} had no effect: no row has that column."
+    def _notes_on_skipped_lines(self) -> Iterator[str]:
         for span in self._syntax.skipped_lines:
             if span.start > self._lines.count:
                 yield f"--skip-lines {span.start} had no effect: the input ends in line {self._lines.count}."
             elif span.stop > sys.maxsize and (lines := self._lines.count - span.start + 1) > MAX_FOOTER_LINES:
                 yield f"--skip-lines {span.start}- has left out {lines:,} lines."
-        if self._cells is not None:
-            yield from self._cells.closing_notes()
 
-    def _parse_lines(self, data: bytes, *, is_last: bool) -> Iterator[Numbered]:
-        lines = self._lines
-        dump = self._dump
+    def _parse_dump(self, dump: DumpReader, data: bytes, *, is_last: bool) -> Iterator[Step]:
+        for first, lines in self._split_lines(data, is_last=is_last):
+            if (columns := dump.parse_alike(lines)) is None:
+                yield from in_steps(self._from_dump(dump, first, lines))
+            else:
+                yield Step(range(first, first + len(lines)), *columns)
 
-        for line in self._split_lines(data, is_last=is_last):
-            if dump is None or not dump.is_amid_record:
-                self._first_line = lines.count
-            if dump is None and not self._has_text and line.strip():
+        if is_last:
+            dump.finish()
+
+    def _from_dump(self, dump: DumpReader, first: int, lines: list[bytes]) -> Iterator[Flat]:
+        for number, line in enumerate(lines, first):
+            if not dump.is_amid_record:
+                self._first_line = number
+
+            self._last_line = number
+            if (sent := dump.parse(line)) is not None:
+                yield number, *sent
+
+    def _parse_text(self, data: bytes, *, is_last: bool) -> Iterator[Step]:
+        for first, lines in self._split_lines(data, is_last=is_last):
+            if not self._has_text:
+                self._look_at_start(first, lines)
+
+            if self._syntax.separator or self._syntax.encode:
+                yield from in_steps(self._from_lines(first, lines))
+            else:
+                yield Step.of_values(first, lines)
+
+    def _look_at_start(self, first: int, lines: list[bytes]) -> None:
+        for number, line in enumerate(lines, first):
+            if line.strip():
                 self._has_text = True
+                self._first_line = number
                 self._warn_of_spread_json(line)
                 self._refuse_cut_json(line)
-            if (sent := self._from_text(line) if dump is None else dump.parse(line)) is not None:
-                yield lines.count, sent
-
-        if dump is not None and is_last:
-            dump.finish()
+                return
 
     def _warn_of_spread_json(self, line: bytes) -> None:
         bare = line.strip()
@@ -230,95 +264,51 @@ class RecordReader:
                 "separator, or --format jsonl with --key-field. To cut it there, add --format lines"
             )
 
-    def _from_text(self, line: bytes) -> InputRecord | None:
-        sent = self._split(line)
-        if sent is None or self._syntax.encode is None:
-            return sent
-        return sent._replace(value=self._encoded(sent.value or b"")) if line.strip() else None
-
-    def _split(self, line: bytes) -> InputRecord | None:
+    def _from_lines(self, first: int, lines: list[bytes]) -> Iterator[Flat]:
         separator = self._syntax.separator
-        if not separator:
-            return InputRecord(None, line)
-        key, found, value = line.partition(separator)
-        if found:
-            return InputRecord(key, value)
-        if line.strip():
-            raise BadRecord(f"has no {os.fsdecode(separator)!r} after a key")
-        return None
+        has_schema = self._syntax.encode is not None
+        for number, line in enumerate(lines, first):
+            self._first_line = number
+            key, found, value = line.partition(separator) if separator else (None, b"", line)
+            if (has_schema or not found) and not line.strip():
+                continue
+            if separator and not found:
+                raise BadRecord(f"has no {os.fsdecode(separator)!r} after a key")
 
-    def _from_json(self, text: str) -> InputRecord:
-        if self._items == 1 and not self._syntax.is_chosen and is_dumped(text):
-            advice = f"add --json to send the records in it, or --format {self._syntax.format} to send it as it is"
+            yield number, key, self._syntax.encoded(value) if has_schema else value, (), None, None
+
+    def _from_json(self, text: str, content: Any) -> Flat:
+        syntax = self._syntax
+        if self._items == 1 and not syntax.is_chosen and is_dumped(text):
+            advice = f"add --json to send the records in it, or --format {syntax.format} to send it as it is"
             raise BadRecord(f"is from a dump or an export of a topic: {advice}")
 
         try:
-            key = None if self._syntax.key_field is None else self._key_in_json(text).encode()
+            key = None if syntax.key_field is None else self._key_in_json(text, content).encode()
             value = on_one_line(text).encode()
         except UnicodeEncodeError:
             raise BadRecord("isn't UTF-8: name its encoding, as in --encoding cp1252") from None
-        return InputRecord(key, self._encoded(value))
+        return self._items, key, value if syntax.encode is None else syntax.encoded(value), (), None, None
 
-    def _key_in_json(self, text: str) -> str:
-        written = self._key_in(fields_of(text) if text.startswith("{") else {}, "field")
-        if written == "null":
-            raise BadRecord(f"has no key: its {self._syntax.key_field!r} is null")
-        return str(json.loads(written)) if written.startswith('"') else on_one_line(written)
+    def _key_in_json(self, text: str, content: Any) -> str:
+        """A string or a number is taken from the parsed content. Any other key, and any error, needs the text."""
+        if type(content) is tuple and len(fields := dict(content)) == len(content):
+            key = fields.get(self._syntax.key_field)
+            if type(key) is str:
+                return key
 
-    def _from_row(self, row: Row) -> InputRecord:
-        from walrusmq.schemas.json_text import write_exactly
-
-        key = None if self._syntax.key_field is None else self._key_in(row, "column").encode()
-        if key is not None and not key.strip():
-            raise BadRecord(f"has no key: its {self._syntax.key_field!r} is empty")
-
-        for name in self._syntax.skipped_columns:
-            if name not in row and not self._syntax.is_ragged:
-                raise BadRecord(f"has no column {name!r} to skip")
-        if self._syntax.skipped_columns:
-            self._unseen_columns.difference_update(row)
-            row = {name: cell for name, cell in row.items() if name not in self._syntax.skipped_columns}
-
-        try:
-            value = json.dumps(row, ensure_ascii=False) if self._cells is None else write_exactly(self._cells.read(row))
-        except ValueError as error:
-            raise BadRecord(f"doesn't fit the schema: {error}") from None
-
-        try:
-            sent = InputRecord(key, self._encoded(value.encode()))
-        except BadRecord as error:
-            unknown = next((name for name in row if name not in (self._syntax.field_forms or row)), None)
-            if unknown is None:
-                raise
-
-            skipping = f"To leave a column out, add --skip-column {unknown[:80]!r}"
-            sentences = (str(error).rstrip("."), self._advise_on_names(row), skipping)
-            raise BadRecord(". ".join(filter(None, sentences))) from None
-
-        if self._items == 1 and (advice := self._advise_on_names(row)):  # a JSON Schema may allow any further field
-            self._note(f"Some columns aren't in the schema, and are sent as text. {advice}.")
-        return sent
-
-    def _advise_on_names(self, row: Row) -> str:
-        from walrusmq.cli.produce.csv_columns import advise_on_names
-
-        return advise_on_names(row, self._syntax.field_forms or ())
-
-    def _key_in(self, fields: Mapping[str, str], kind: str) -> str:
         name = self._syntax.key_field or ""
-        if name not in fields:
-            names = ", ".join(repr(other[:40]) for other in list(fields)[:MAX_SHOWN_NAMES])
-            raise BadRecord(f"has no {kind} {name!r} for the key" + (f", but {names}" if names else ""))
-        return fields[name]
+        texts = fields_of(text) if text.startswith("{") else {}
+        if name not in texts:
+            raise missing_key(name, "field", texts)
 
-    def _encoded(self, value: bytes) -> bytes:
-        try:
-            return value if self._syntax.encode is None else self._syntax.encode(value)
-        except ValueError as error:
-            raise BadRecord(f"doesn't fit the schema: {error}") from None
+        written = texts[name]
+        if written == "null":
+            raise BadRecord(f"has no key: its {name!r} is null")
+        return on_one_line(written)
 
     def _advice(self) -> str:
-        if self._values is not None or self._lines.count > self._first_line:
+        if self._values is not None or self._last_line > self._first_line:
             return ". --json reads dumps of topics. To store each value whole, use --format json"
         return ". --json reads dumps of topics. To store each line as it is, leave out --json"
 

@@ -21,8 +21,6 @@ MAX_AHEAD_S = 2.0
 """The longest time that a pipe's input is buffered for validation, since its writer may never stop."""
 PAUSE_S = 0.25
 """If a pipe is idle for this long, it is probably a live stream, so the buffered input is sent."""
-RECORDS_PER_STEP = 250
-"""Checking and sending yield to the event loop this often. One chunk of gzip can hold millions of records."""
 
 
 class Input:
@@ -70,15 +68,15 @@ class Input:
 
         async def check_chunk(chunk: bytes) -> None:
             nonlocal partitions, records
-            for number, sent in reader.feed(chunk):
+            progress = self.progress()
+            for step in reader.steps(chunk):
                 if fit is not None:
-                    fit.measure(reader.unit, number, sent)
-                partitions = max(partitions, 0 if sent.partition is None else sent.partition + 1)
-                records += 1
-                if records % RECORDS_PER_STEP == 0:
-                    await asyncio.sleep(0)
+                    fit.measure(reader.unit, step)
+                partitions = max(partitions, step.count_partitions())
 
-            BAR.show(f"checking: {records:,} records", *self.progress())
+                records += len(step.numbers)
+                BAR.show(f"checking: {records:,} records", *progress)
+                await asyncio.sleep(0)
 
         if self.is_file:
             start = os.lseek(self._descriptor, 0, os.SEEK_CUR)

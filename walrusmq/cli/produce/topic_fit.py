@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
+from walrusmq.cli.produce.record_steps import Step
 from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
@@ -43,18 +45,27 @@ class TopicFit:
         self._batch_bytes = 0
         self._longest_bytes = 0
 
-    def measure(self, unit: str, number: int, sent: InputRecord) -> None:
-        """Consider a record, such as line 7."""
-        key = self._default_key if sent.key is None else sent.key
-        if key is None and not self._keyless_place:
-            self._keyless_place = f"{unit} {number}"
+    def measure(self, unit: str, step: Step) -> None:
+        """Consider some records. ``unit`` is what their numbers count, such as "line"."""
+        if self._default_key is None and not self._keyless_place and None in step.keys:
+            self._keyless_place = f"{unit} {step.numbers[step.keys.index(None)]}"
 
+        most_bytes = max(_longest(step.keys), len(self._default_key or b"")) + _longest(step.values)
+        if self._may_be_largest(most_bytes) or any(step.headers):
+            for number, sent in step.records():
+                self._measure_record(unit, number, sent)
+
+    def _may_be_largest(self, size_bytes: int) -> bool:
+        is_smaller = size_bytes + RECORD_OVERHEAD_BYTES <= self._batch_bytes
+        return size_bytes > max(SMALL_BYTES, min(self._longest_bytes, LARGE_BYTES)) and not is_smaller
+
+    def _measure_record(self, unit: str, number: int, sent: InputRecord) -> None:
+        key = self._default_key if sent.key is None else sent.key
         size_bytes = len(key or b"") + len(sent.value or b"")
         for name, value in sent.headers:
             size_bytes += len(name.encode(errors="replace")) + len(value or b"") + HEADER_OVERHEAD_BYTES
 
-        cannot_be_largest = size_bytes + RECORD_OVERHEAD_BYTES <= self._batch_bytes
-        if cannot_be_largest or size_bytes <= max(SMALL_BYTES, min(self._longest_bytes, LARGE_BYTES)):
+        if not self._may_be_largest(size_bytes):
             return
         self._longest_bytes = max(self._longest_bytes, size_bytes)
 
@@ -86,17 +97,26 @@ class TopicFit:
             )
 
 
+def _longest(column: Iterable[bytes | None]) -> int:
+    return max(map(len, filter(None, column)), default=0)
+
+
 class RetentionWatch:
     """Warns once if records keep timestamps that the topic's retention is about to pass."""
 
     def __init__(self, admin: Admin, topic: str) -> None:
-        self.safe_from_ms = math.inf
-        """A record from this time on needs no `check`."""
+        self._safe_from_ms = math.inf
+        """A record from this time on needs no comparison."""
         self._admin = admin
         self._topic = topic
 
-    async def check(self, timestamp_ms: int) -> None:
-        """Compare a record with the topic's retention."""
+    async def check(self, step: Step) -> None:
+        """Compare some records with the topic's retention."""
+        for timestamp_ms in dict.fromkeys(step.timestamps_ms):
+            if timestamp_ms is not None and timestamp_ms < self._safe_from_ms:
+                await self._compare(timestamp_ms)
+
+    async def _compare(self, timestamp_ms: int) -> None:
         from walrusmq.cli.topics.setting_effects import RETENTION_MS, retention_limit
 
         configs = await _configs_of(self._admin, self._topic)
@@ -105,11 +125,11 @@ class RetentionWatch:
             retention_ms = math.inf
 
         now_ms = time.time() * 1000
-        self.safe_from_ms = now_ms - NEARLY_OVER * retention_ms
-        if timestamp_ms >= self.safe_from_ms:
+        self._safe_from_ms = now_ms - NEARLY_OVER * retention_ms
+        if timestamp_ms >= self._safe_from_ms:
             return
 
-        self.safe_from_ms = -math.inf
+        self._safe_from_ms = -math.inf
         age = duration_text((now_ms - timestamp_ms) / 1000)
         fate = f"is {duration_text(retention_ms / 1000)}, so it will" if configs else "can't be read, and it may"
         keep = command("topics alter", self._topic, "--config", f"{RETENTION_MS}=-1")

@@ -15,9 +15,14 @@ class KeyPlaces:
     def __init__(self) -> None:
         self._samples: set[tuple[bytes, int]] = set()
 
+    @property
+    def is_full(self) -> bool:
+        """Whether further keys make no difference."""
+        return len(self._samples) >= MAX_SAMPLES
+
     def add(self, key: bytes, partition: int) -> None:
         """Note where a record goes."""
-        if len(self._samples) < MAX_SAMPLES and 0 < len(key) <= MAX_KEY_BYTES:
+        if not self.is_full and 0 < len(key) <= MAX_KEY_BYTES:
             self._samples.add((key, partition))
 
     def fit(self, partitions: int) -> bool:

@@ -50,10 +50,10 @@ class DecodingLine:
 
     async def prepare(self, records: Sequence[Record]) -> None:
         """Fetch the records' schemas. A failure raises Failed only if the user asked for decoding."""
-        for record in records:
-            if self._is_off:
-                return
+        if self._is_off:
+            return
 
+        for record in _select_framed(records):
             for _, _, named in _find_framed_parts(record):
                 if named not in self._loaded and not self._is_off:
                     await self._load(named, record)
@@ -86,6 +86,11 @@ class DecodingLine:
                 raise Failed(f"{error}. With --raw, records are printed as they are") from None
             self._is_off = True
             tell(f"Not decoded: {_place(record)}, and all that name a further schema: {error}", err=True)
+
+    @property
+    def prepared_line(self) -> Line:
+        """The quickest `Line` for the records that have been prepared."""
+        return self._format_line if self._deserializer is None else self
 
     def __call__(self, record: Record) -> bytes:
         if self._deserializer is None:
@@ -128,6 +133,15 @@ class DecodingLine:
             self._told.add(kind)
             more = " (further notes are left out)" if len(self._told) == MAX_NOTES else ""
             tell(f"Not decoded: {_place(record)}, and any like it: {why}{more}", err=True)
+
+
+def _select_framed(records: Sequence[Record]) -> list[Record]:
+    """The records that may name a schema. This spares the others a call."""
+    return [
+        record
+        for record in records
+        if record.headers or (record.value and not record.value[0]) or (record.key and not record.key[0])
+    ]
 
 
 def _find_framed_parts(record: Record) -> Iterator[tuple[str, bytes, object]]:

@@ -332,6 +332,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._sender is not None and self._sender.pacer.backlogged:
             await self._sender.pacer.wait_if_deferred()
 
+    @property
+    def _is_backlogged(self) -> bool:
+        """Whether `_keep_pace` must follow each record."""
+        return self._sender is not None and bool(self._sender.pacer.backlogged)
+
     def _keep_pace(self, delivery: Delivery, *, has_choice: bool) -> Awaitable[None]:
         """See `Pacer.wait`."""
         assert self._sender is not None, "a record was accepted"
@@ -398,6 +403,14 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._accumulator.allowance_bytes <= 0 and not self._find_room(topic, partition, checked[1]):
             raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
         return self._accept(topic, partition, *checked)
+
+    def _send_checked(
+        self, topic: str, partition: int | None, time_ms: int | None, key: Any, value: Any, headers: Headers
+    ) -> Delivery:
+        """`send_nowait` for the command line, which has checked the record, and has no serializer or tracer."""
+        if headers or self._accumulator.allowance_bytes <= 0:
+            return self.send_nowait(topic, value, key, partition, time_ms, headers)
+        return self._add(topic, partition, floor(time() * 1000.0) if time_ms is None else time_ms, key, value, ())
 
     def _prepare_record(
         self,

@@ -50,7 +50,7 @@ class LineSplitter:
     def __init__(
         self, max_line_bytes: int = MAX_LINE_BYTES, *, encoding: str | None = None, keeps_ends: bool = False
     ) -> None:
-        #: How many lines have been yielded, which is also the latest line's number.
+        #: How many lines have been cut, which is also the last one's number.
         self.count = 0
         self._max_line_bytes = max_line_bytes
         self._start: bytes | None = b""  # held back until the encoding is known
@@ -62,11 +62,13 @@ class LineSplitter:
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
         """Yield each line that this chunk completes. Raises UnreadableText."""
-        yield from self.split(self.as_utf8(chunk, is_last=False), is_last=False)
+        for lines in self.split(self.as_utf8(chunk, is_last=False), is_last=False):
+            yield from lines
 
     def finish(self) -> Iterator[bytes]:
         """Yield the remaining lines at the end of the input. Raises UnreadableText."""
-        yield from self.split(self.as_utf8(b"", is_last=True), is_last=True)
+        for lines in self.split(self.as_utf8(b"", is_last=True), is_last=True):
+            yield from lines
 
     def as_utf8(self, chunk: bytes, *, is_last: bool) -> bytes:
         """The first step of `feed`, for text that may not consist of lines. Raises UnreadableText."""
@@ -99,28 +101,33 @@ class LineSplitter:
         may_become_mark = not is_whole and any(mark.startswith(start) for mark in _MARKS.values())
         return None if may_become_mark else self._given_encoding
 
-    def split(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
-        """The second step of `feed`: yield the lines of what `as_utf8` has returned. Raises UnreadableText."""
+    def split(self, data: bytes, *, is_last: bool) -> Iterator[list[bytes]]:
+        """The second step of `feed`: yield lists of the lines that `as_utf8` has returned. Raises UnreadableText."""
         *ends, rest = self._cut_after_ends(data) if self._keeps_ends else data.split(b"\n")
-        yield from map(self._line, ends)
+        measured = len(ends) if len(data) > self._max_line_bytes else 1  # only the first may have begun earlier
+        for end in ends[:measured]:
+            yield [self._line(end)]
+
+        if lines := ends[measured:]:
+            self.count += len(lines)
+            has_crs = not self._keeps_ends and b"\r" in data
+            yield [line.removesuffix(b"\r") for line in lines] if has_crs else lines
+
         self._begun += rest
         if len(self._begun) > self._max_line_bytes + len(b"\r"):
             raise self._too_long()
 
         if is_last and self._begun:
-            yield self._line(b"")
+            yield [self._line(b"")]
 
     def _cut_after_ends(self, data: bytes) -> list[bytes]:
         """The last piece is unfinished. It may end in two CRs, since the next chunk may begin with their LF."""
         while self._begun.endswith(b"\r"):
             data = bytes([self._begun.pop()]) + data
 
-        pieces: list[bytes] = []
-        for piece in data.splitlines(keepends=True):
-            if piece == b"\r\n" and pieces and pieces[-1].endswith(b"\r"):
-                pieces[-1] += piece
-            else:
-                pieces.append(piece)
+        pieces = data.splitlines(keepends=True)
+        if b"\r\r\n" in data:
+            pieces = _join_double_crs(pieces)
 
         if data.endswith(b"\r\r"):
             pieces[-2:] = [b"".join(pieces[-2:])]
@@ -138,6 +145,17 @@ class LineSplitter:
 
     def _too_long(self) -> UnreadableText:
         return UnreadableText(f"line {self.count + 1} is longer than {self._max_line_bytes:,} bytes")
+
+
+def _join_double_crs(pieces: list[bytes]) -> list[bytes]:
+    joined: list[bytes] = []
+    for piece in pieces:
+        if piece == b"\r\n" and joined and joined[-1].endswith(b"\r"):
+            joined[-1] += piece
+        else:
+            joined.append(piece)
+
+    return joined
 
 
 def decode(content: bytes) -> str:
