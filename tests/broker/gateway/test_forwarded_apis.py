@@ -10,6 +10,7 @@ LOCAL = {
     "DescribeCluster", "DescribeQuorum", "DescribeTopicPartitions", "DescribeUserScramCredentials", "ElectLeaders",
     "FindCoordinator", "ListConfigResources", "ListPartitionReassignments", "Metadata", "Produce", "RemoveRaftVoter",
     "SaslAuthenticate", "SaslHandshake", "UnregisterBroker",
+    "CreateDelegationToken", "DescribeDelegationToken", "ExpireDelegationToken", "RenewDelegationToken",
 }  # fmt: skip
 """The APIs that any node can answer, or whose handlers ask the other nodes themselves."""
 

@@ -1,0 +1,23 @@
+"""ExpireDelegationToken: shorten a token's life (KIP-48)."""
+
+from __future__ import annotations
+
+from walrusmq.protocol.primitives import Bytes, Int16, Int32, Int64
+from walrusmq.protocol.schema import Request, field, message
+
+
+@message(api_key=40, kind="request", versions="1-2", flexible="2+")
+class ExpireDelegationTokenRequest(Request["ExpireDelegationTokenResponse"]):
+    """The token, and how long it should last from now."""
+
+    hmac: bytes = field(Bytes, "0+")
+    expiry_time_period_ms: int = field(Int64, "0+")
+
+
+@message(api_key=40, kind="response", versions="1-2", flexible="2+")
+class ExpireDelegationTokenResponse:
+    """When the token expires now."""
+
+    error_code: int = field(Int16, "0+")
+    expiry_timestamp_ms: int = field(Int64, "0+")
+    throttle_time_ms: int = field(Int32, "0+")
