@@ -111,6 +111,12 @@ class LogConfig:
         return self.compaction is not None
 
     @property
+    def checks_each_record(self) -> bool:
+        """Whether a batch's header is too little. It has neither the keys nor the earliest timestamp."""
+        has_oldest_time = self.timestamp_before_max_ms < FOREVER and self.timestamp_type is TimestampType.CREATE_TIME
+        return self.needs_keys or has_oldest_time
+
+    @property
     def rotates_leader(self) -> bool:
         """Whether each new segment opens on another node.
 
@@ -121,7 +127,7 @@ class LogConfig:
     @property
     def inspects_records(self) -> bool:
         """Whether an append may need more than a look at a batch's header."""
-        return self.codec is not None or self.needs_keys or self.is_reserved
+        return self.codec is not None or self.checks_each_record or self.is_reserved
 
     @property
     def max_unpacked_bytes(self) -> int:

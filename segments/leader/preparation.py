@@ -1,9 +1,9 @@
 """Prepares a producer's batch for appending, if its topic needs more than a header check.
 
-Records are recompressed with the topic's codec, and checked for keys if the log is compacted. All of it takes time in
-proportion to the batch. `prepare_small_batch` does it on the event loop, and leaves large or faulty batches to
-`prepare_batch` on a thread (see `append_queue`). The checks, their order and their error codes match Kafka 4.4. As in
-Kafka, the header's maximum timestamp is recomputed from the records.
+Records are recompressed with the topic's codec, and checked if the log is compacted or limits their age. All of it
+takes time in proportion to the batch. `prepare_small_batch` does it on the event loop, and leaves large or faulty
+batches to `prepare_batch` on a thread (see `append_queue`). The checks, their order and their error codes match Kafka
+4.4. As in Kafka, the header's maximum timestamp is recomputed from the records.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
-from walrusmq.protocol.records.compression import Codec, decompress, is_loaded
+from walrusmq.protocol.records.compression import Codec, CodecMissing, decompress, is_loaded
 from walrusmq.protocol.records.header import (
     HEADER_BYTES,
     LOG_APPEND_TIME,
@@ -61,10 +61,10 @@ class TimestampsOutOfRange(RecordsRefused, InvalidTimestamp):
 
 
 def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
-    """Whether a batch's records must be checked for keys, or recompressed, before it is appended."""
+    """Whether a batch's records must be checked, or recompressed, before it is appended."""
     if config.is_reserved:
         return False  # the node's own batches need no preparation
-    if config.needs_keys:
+    if config.checks_each_record:
         return True
     return config.codec is not None and codec_in(batch) not in (None, config.codec)
 
@@ -109,6 +109,10 @@ def prepare_batch(batch: memoryview, config: LogConfig, now_ms: int) -> memoryvi
         records = decompress(header.codec, batch[HEADER_BYTES:], config.max_unpacked_bytes)
     except CorruptMessage as error:  # which clients would pointlessly retry
         raise InvalidRecord(str(error)) from None
+    except (CodecMissing, MessageTooLarge):
+        if config.needs_keys or config.codec not in (None, header.codec):
+            raise
+        return batch  # a limit on age alone doesn't keep a producer out, and the append still checks the header
 
     pause = Pace().step
     latest = _skim_records(records, header, config, now_ms, pause)

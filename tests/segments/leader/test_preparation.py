@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import struct
+import sys
 from collections.abc import Sequence
 
 import pytest
@@ -192,3 +193,21 @@ def test_a_batch_that_is_large_once_unpacked_is_left_to_a_thread(codec):
     assert prepare_small_batch(of_keys(b"k", codec=codec), KEYED, NOW_MS)
     for keys in [bytes(preparation.MAX_SMALL_BYTES)], [b"k"] * (preparation.MAX_SMALL_RECORDS + 1):
         assert prepare_small_batch(of_keys(*keys, codec=codec), KEYED, NOW_MS) is None
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4])
+def test_a_limit_on_age_applies_to_each_record(codec: Codec) -> None:
+    config = LogConfig(timestamp_before_max_ms=1000)
+    stale_inside = of_keys(b"a", b"b", b"c", codec=codec, timestamps=[NOW_MS, NOW_MS - 1001, NOW_MS])
+    assert needs_preparation(stale_inside, config)
+    with pytest.raises(InvalidTimestamp):
+        prepare_batch(stale_inside, config, NOW_MS)
+
+    assert not LogConfig().inspects_records
+    assert not LogConfig(timestamp_before_max_ms=1000, timestamp_type=TimestampType.LOG_APPEND_TIME).inspects_records
+
+
+def test_a_limit_on_age_does_not_need_the_codecs_extra(monkeypatch) -> None:
+    packed = of_keys(b"a", codec=Codec.ZSTD)
+    monkeypatch.setitem(sys.modules, "cramjam", None)
+    assert prepare_batch(packed, LogConfig(timestamp_before_max_ms=1000), NOW_MS) is packed
