@@ -38,6 +38,7 @@ OPTIONS = {
     "walrus_port": ("PORT", "serve the whole run with one broker on this port of localhost, such as 9092"),
     "walrus_schema_registry": (None, "with --walrus-port, also serve a schema registry on port 8081"),
     "walrus_schema_registry_port": ("PORT", "with --walrus-port, also serve a schema registry on this port"),
+    "walrus_strict": (None, "make every test broker as slow and as strict as Kafka can be"),
 }
 
 
@@ -58,6 +59,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             group.addoption(flag, help=meaning, metavar=value)
             parser.addini(name, meaning)
     parser.addini("walrus_settings", "NAME=VALUE lines for the broker of --walrus-port and walrus_session", "linelist")
+    parser.addini("walrus_defaults", "NAME=VALUE lines with settings for all test brokers", "linelist")
+    parser.addini("walrus_remarks", "report what Kafka would refuse or may lose", type="bool", default=True)
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)  # a wrapper begins even before the other plugins' tryfirst hooks
@@ -72,6 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "walrus(**settings): arguments for the fixtures walrus and walrus_cluster, as for Broker and Cluster"
     )
+    _ini_value(config, "walrus_remarks")  # a wrong value is refused now, and not after the run
     _apply_options(config, config.option)  # a plugin that a conftest.py loads has missed the earlier hook
 
 
@@ -79,7 +83,7 @@ def _apply_options(config: pytest.Config, flags: Namespace) -> None:
     if flags.help or flags.version:
         return
     options = {name: getattr(flags, name, None) or _ini_value(config, name) for name in OPTIONS}
-    if any(options.values()):
+    if any(options.values()) or _ini_value(config, "walrus_defaults"):
         from walrusmq.testing.whole_run import apply_options
 
         apply_options(config, options, only_collects=flags.collectonly)
@@ -115,7 +119,7 @@ def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
         with Broker(**settings) as broker:
             yield broker
         return
-    if settings:
+    if settings.keys() - {"strict"}:
         pytest.skip(f"needs a broker with settings of its own, not the one at {existing}")
     from walrusmq.testing.existing import ExistingBroker
 
@@ -144,7 +148,7 @@ def _settings(request: pytest.FixtureRequest) -> Mapping[str, Any]:
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Import the kit before any fixture can patch the process: pyfakefs forgets the modules that a test imports."""
     if any(name.startswith("walrus") for item in session.items for name in getattr(item, "fixturenames", ())):
-        import walrusmq.testing  # noqa: F401
+        import walrusmq.testing.strict.report  # noqa: F401
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -193,9 +197,23 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
             except Exception as error:
                 report.sections.append((fixture, f"can't inspect {broker!r}: {error}"))
 
+    if "walrusmq.testing" in sys.modules:
+        from walrusmq.testing.strict.report import add_notes
+
+        add_notes(report)
+        if report.when == "call" and item.config.getini("walrus_settings"):
+            report.walrus_fixtures = [name for name in getattr(item, "fixturenames", ()) if name.startswith("walrus")]
+
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Say what each crash test that has passed has tried."""
+    """Say what each crash test that has passed has tried, and where the brokers have differed from Kafka."""
+    reports = [report for some in terminalreporter.stats.values() for report in some]
+    has_news = any(hasattr(report, "walrus_remarks") or hasattr(report, "walrus_fixtures") for report in reports)
+    if has_news or "walrusmq.testing" in sys.modules:
+        from walrusmq.testing.strict.report import write_summary
+
+        write_summary(terminalreporter, reports)
+
     lines = [
         f"{report.nodeid}: {text}"
         for report in terminalreporter.stats.get("passed", ())

@@ -17,6 +17,8 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import Tasks
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.monitor")
@@ -128,10 +130,16 @@ class Monitor:
         for count, partition in enumerate(self._led, 1):
             if partition.is_open:
                 reason = partition.rollover_due(now_ms)
-                if reason is not None:
+                if reason is not None and not self._awaits_append(partition, reason):
                     self._rollovers.begin(partition, reason, can_wait=True)
             if count % PARTITIONS_PER_ITERATION == 0:
                 await asyncio.sleep(0)
+
+    def _awaits_append(self, partition: Partition, reason: RolloverReason) -> bool:
+        """Kafka notices a segment's age only when a later record arrives. The coordinators' topics don't wait."""
+        if not self._settings.imitates_kafka or reason is not RolloverReason.AGE or partition.config.is_reserved:
+            return False
+        return partition.log.indexes.max_timestamp < partition.log.started_ms + partition.config.segment_ms
 
     async def _try_metadata_log(self) -> None:
         """Propose a command that changes nothing, to find out whether the metadata log can be written again.

@@ -94,6 +94,9 @@ class Settings(
     hosts_listener: str | None = None
     #: Whether a topic's segment.bytes may be under 1 MB, as in Kafka 3. Only the test kit's brokers allow that.
     allows_tiny_segments: bool = False
+    #: Whether groups settle, segments are sealed, and acks=1 is answered just as in Kafka. Only strict test brokers
+    #: do that, since it is slower and can lose records.
+    imitates_kafka: bool = False
     #: The file that was read, if any.
     file: str | None = None
     #: The run-time values for all nodes and for this one, by dotted name.

@@ -97,6 +97,8 @@ class Markers:
         self._batcher = NodeBatcher(self._request, MAX_MARKERS, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False
+        self.gate: Callable[[PendingMarkers, Callable[[], None]], None] | None = None
+        """Gets each transaction's markers first, with the function that sends them. A strict test broker sets it."""
         self._image.subscribe(self._follow)
 
     async def stop(self) -> None:
@@ -111,10 +113,12 @@ class Markers:
     def send(self, marker: Marker, partitions: Iterable[Key], done: Callable[[], None]) -> PendingMarkers:
         """Call ``done`` once all the partitions have acknowledged the marker. That may be before this returns."""
         sending = PendingMarkers(marker, partitions, done)
-        if sending.due:
+        if not sending.due:
+            done()
+        elif self.gate is None:
             self._send_due(sending)
         else:
-            done()
+            self.gate(sending, partial(self._send_due, sending))
         return sending
 
     def append(self, partition: Partition, marker: Marker, done: Acknowledged) -> QueuedBatch | None:

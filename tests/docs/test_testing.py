@@ -37,10 +37,11 @@ def run(folder: Path, *arguments: str) -> str:
 
 
 @pytest.mark.slow
-def test_the_tests_on_the_page_pass(files: Path) -> None:
+@pytest.mark.parametrize("flags", [(), pytest.param(("--walrus-strict",), marks=pytest.mark.soak)])
+def test_the_tests_on_the_page_pass(files: Path, flags: tuple[str, ...]) -> None:
     written = sum(path.read_text().count("\ndef test_") for path in files.glob("test_*.py"))
     written += sum(path.read_text().count("\nasync def test_") for path in files.glob("test_*.py"))
-    assert re.search(rf"^{written} passed", run(files, *PYTEST), re.MULTILINE)
+    assert re.search(rf"^{written} passed", run(files, *PYTEST, *flags), re.MULTILINE)
 
 
 @pytest.mark.slow
@@ -49,7 +50,7 @@ def test_the_tests_on_the_page_pass(files: Path) -> None:
 def test_the_tests_on_the_page_pass_against_apache_kafka(files: Path, tmp_path: Path) -> None:
     """Those that break the broker, or set it up, are skipped."""
     with running_kafka(tmp_path) as address:
-        (command,) = snippets("docs/testing.md")
+        (command,) = snippets("docs/green-tests.md")
         told = Terminal(files).run(command.replace("localhost:9092", address))
     assert "7 passed, 9 skipped" in told, told
 

@@ -29,6 +29,7 @@ EXAMPLES = """
     walrusmq run -- python manage.py test           # on a free port, named in KAFKA_BOOTSTRAP_SERVERS
     walrusmq run --port 9092 -- tox                 # for tests that expect localhost:9092
     walrusmq run --topic orders:3 -- go test ./...  # with a topic of three partitions
+    walrusmq run --strict -- make test              # with the delays and limits of Kafka
     walrusmq run --nodes 3 --schema-registry -- make test
 """
 TOPIC = re.compile(r"\A([\w.-]+)(?::([1-9][0-9]{0,8}))?\Z", re.ASCII)
@@ -71,6 +72,7 @@ def _repeatable(
 @click.option("--nodes", type=click.IntRange(1, MAX_NODES), default=1, metavar="N", help="Run a cluster. Default: 1.")
 @click.option("--port", type=click.IntRange(1, MAX_PORT), metavar="N", help=PORT_HELP)
 @click.option("--schema-registry", "has_registry", is_flag=True, help=REGISTRY_HELP)
+@click.option("--strict", "is_strict", is_flag=True, help="Be as slow and as strict as Kafka can be.")
 @_repeatable("-t", "--topic", "topics", form="NAME[:PARTITIONS]", pattern=TOPIC, meaning="Create this topic first.")
 @_repeatable("--set", "given", form="NAME=VALUE", pattern=SETTING, meaning="Change a setting.")
 @_repeatable("--env", "variables", form="NAME", pattern=VARIABLE, meaning="Put the address into this variable too.")
@@ -80,6 +82,7 @@ def run(
     port: int | None,
     topics: Sequence[tuple[str, str | None]],
     has_registry: bool,
+    is_strict: bool,
     given: Sequence[tuple[str, str]],
     variables: Sequence[tuple[str]],
     words: Sequence[str],
@@ -99,6 +102,8 @@ def run(
 
     gc.enable()
     settings = _settings(given)
+    if is_strict:
+        settings["strict"] = "true"
     if has_registry and port:
         settings.setdefault("schema_registry_listen", f"{LOOPBACK}:{REGISTRY_PORT}")
     has_registry |= "schema_registry_listen" in settings or settings.get("schema_registry", "").lower() == "true"
@@ -120,7 +125,17 @@ def run(
             cleanup.close()
         except RuntimeError as error:  # a service manager, for example, sends SIGTERM to the broker's process too
             report(Failed(str(error)))
-        return code
+
+    if code:
+        _say_what_was_strict()
+    return code
+
+
+def _say_what_was_strict() -> None:
+    from walrusmq.testing.strict.notes import HEADING, NOTES, list_effects
+
+    if effects := list_effects(NOTES.take()):
+        click.echo(f"{HEADING}\n{effects}", err=True)
 
 
 def _settings(given: Sequence[tuple[str, str]]) -> dict[str, str]:

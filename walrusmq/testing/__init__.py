@@ -8,10 +8,11 @@ the test's process, which doesn't import the broker. ``arguments`` checks what a
 
 ``process`` carries each call to the child process. There, ``nodes`` runs the brokers, ``state`` reads and changes what
 they hold, and ``faults`` disturbs their requests. ``at_least_once`` and ``crashes`` check for lost records.
+``strict`` imitates Kafka's delays and limits.
 
 ``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol.
 ``container`` runs a node in Docker instead, and ``without_docker`` lets testcontainers' classes run without Docker.
-``whole_run`` applies the options of pytest.
+``whole_run`` applies the options of pytest, and ``project`` keeps those that apply to every broker.
 """
 
 from typing import TYPE_CHECKING, Any

@@ -30,10 +30,10 @@ def arguments_from_text(settings: Mapping[str, str]) -> dict[str, Any]:
             raise ValueError("users lists names with their passwords: users=alice:secret,bob:other")
         arguments["users"] = {name: password for name, _, password in logins}
 
-    if "tls" in settings:
-        if settings["tls"].lower() not in ("true", "false"):
-            raise ValueError(f"tls must be true or false, not {settings['tls']!r}")
-        arguments["tls"] = settings["tls"].lower() == "true"
+    for name in {"tls", "strict"} & settings.keys():
+        if settings[name].lower() not in ("true", "false"):
+            raise ValueError(f"{name} must be true or false, not {settings[name]!r}")
+        arguments[name] = settings[name].lower() == "true"
 
     if "acls" in settings:
         raise ValueError("acls can't be given as text: set authorizer=standard and super.users, and add rules later")

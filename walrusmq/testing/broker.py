@@ -9,6 +9,7 @@ from walrusmq.testing.arguments import checked_acls, checked_users
 from walrusmq.testing.controls import Controls, warn_of_data_dir
 from walrusmq.testing.errors import NOT_RUNNING
 from walrusmq.testing.process.handles import Handle, RemoteClock
+from walrusmq.testing.project import PROJECT
 
 if TYPE_CHECKING:
     from walrusmq.protocol.acls import Acl
@@ -38,6 +39,8 @@ class Broker(Controls):
         tls: Whether the port uses TLS. The certificates are created for you.
         acls: Access rules. Clients may then do only what these rules allow.
         assert_faults_used: If true, leaving the ``with`` block raises if an injected fault was never triggered.
+        strict: Whether it is as slow and as strict as Kafka can be. By default, it is if pytest has
+            ``--walrus-strict``.
         **settings: Any settings of ``walrusmq serve``, with underscores for dots, such as ``num_partitions=3``.
     """
 
@@ -54,13 +57,14 @@ class Broker(Controls):
         tls: bool = False,
         acls: Iterable[Acl | list[Acl]] | None = None,
         assert_faults_used: bool = False,
+        strict: bool | None = None,
         **settings: object,
     ) -> None:
         warn_of_data_dir(settings)
         security = {"users": checked_users(users), "tls": bool(tls), "acls": checked_acls(acls)}
-        handle: Handle[LocalBroker] = Handle(
-            ("broker", {"port": port, "assert_faults_used": assert_faults_used, **security, **settings})
-        )
+        arguments = {"port": port, "assert_faults_used": assert_faults_used, **security, **PROJECT.arguments(strict)}
+        self._is_strict = arguments["strict"]
+        handle: Handle[LocalBroker] = Handle(("broker", {**arguments, **settings}))
         super().__init__(handle, RemoteClock(handle))
 
     @classmethod

@@ -12,6 +12,7 @@ from walrusmq.testing.broker import Broker
 from walrusmq.testing.controls import Controls, warn_of_data_dir
 from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteUndo, handle_of
 from walrusmq.testing.process.unpatched import InThread
+from walrusmq.testing.project import PROJECT
 
 if TYPE_CHECKING:
     from walrusmq.testing.nodes.local_broker import LocalBroker
@@ -35,7 +36,8 @@ class Cluster(Controls):
     Args:
         nodes: The number of nodes, from 1 to 9.
         ports: Each node's port for clients. By default, free ports are picked.
-        **settings: The other arguments of `Broker`, including ``users``, ``tls`` and ``acls``. They apply to all nodes.
+        **settings: The other arguments of `Broker`, including ``users``, ``tls``, ``acls`` and ``strict``. They apply
+            to all nodes.
     """
 
     _noun = "cluster"
@@ -48,6 +50,8 @@ class Cluster(Controls):
             raise ValueError(f"{nodes} nodes need {nodes} ports, not {len(ports)}")
         warn_of_data_dir(settings)
         settings["acls"] = checked_acls(settings.get("acls"))
+        settings |= PROJECT.arguments(settings.get("strict"))
+        self._is_strict = settings["strict"]
         handle: Handle[LocalCluster] = Handle(("cluster", {"nodes": nodes, "ports": tuple(ports), **settings}))
         super().__init__(handle, RemoteClock(handle))
         self.brokers: tuple[Broker, ...] = ()
@@ -111,6 +115,7 @@ class Cluster(Controls):
             nodes = self._handle.attributes.brokers
             self.brokers = tuple(Broker._in_cluster(handle_of(node), self.clock) for node in nodes)
         for broker in self.brokers:
+            broker._is_strict = self._is_strict
             broker._refresh()
 
     def _forget(self) -> None:

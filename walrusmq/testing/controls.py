@@ -217,7 +217,7 @@ class Controls(Waits):
         Raises AssertionError after ``timeout`` seconds, with what is missing.
         """
         with advising():
-            self._remote.wait_until_reading(group, timeout=timeout)
+            self._remote.wait_until_reading(group, timeout=self._allow_for_delays(timeout))
 
     async def wait_until_reading_async(self, group: str, *, timeout: float = 10) -> None:
         """Like ``wait_until_reading``, but the event loop keeps running."""
@@ -286,7 +286,7 @@ class Controls(Waits):
             allows_duplicates=duplicates,
             stall_s=stall_for,
             grace_s=grace,
-            timeout_s=timeout,
+            timeout_s=self._allow_for_delays(timeout),
             stop_timeout_s=stop_timeout,
             random_kills=kills,
             seed=int.from_bytes(os.urandom(3)) if seed is None else seed,  # tests seed the module `random`
@@ -324,6 +324,7 @@ class Controls(Waits):
         """
         if topics is not None:
             topics = [topics] if isinstance(topics, str) else list(topics)
+        timeout = self._allow_for_delays(timeout)
         check = AtLeastOnce(handle_of(self._remote.at_least_once(group, topics, hold_for=hold_for, timeout=timeout)))
         self._checks = [*(earlier for earlier in self._checks if not earlier.was_entered), check]
         return check
@@ -505,7 +506,7 @@ class Controls(Waits):
         Raises LookupError if the group has read nothing, and BrokerError if a member can't follow.
         """
         with advising():
-            return self._remote.redeliver(group, count, timeout=timeout)
+            return self._remote.redeliver(group, count, timeout=self._allow_for_delays(timeout))
 
     async def redeliver_async(self, group: str, count: int | None = 1, *, timeout: float = 10) -> list[Record]:
         """Like ``redeliver``, but the event loop keeps running."""

@@ -22,12 +22,20 @@ T = TypeVar("T")
 HOLD_S = 6.0
 """How long ``assert_at_least_once`` holds output back. Clients commit every 5 seconds by default."""
 SHOWN_RECORDS = 10
+STRICT_EXTRA_S = 10
+"""Two of Kafka's heartbeat intervals."""
 MAX_PART_CHARS = 2500
 """The limit on each part of a timeout's message: what the wait has found, and the broker's summary."""
 
 
 class Waits(ABC):
     """Polls a broker, and says what it found if the time runs out."""
+
+    _is_strict = False
+
+    def _allow_for_delays(self, timeout_s: float) -> float:
+        """A strict broker's groups need longer. A short timeout is meant as it is."""
+        return timeout_s + STRICT_EXTRA_S if self._is_strict and timeout_s >= STRICT_EXTRA_S else timeout_s
 
     @abstractmethod
     def records(self, topic: str) -> list[Record]:
@@ -51,6 +59,7 @@ class Waits(ABC):
         Raises AssertionError after ``timeout`` seconds, with each group's lag. A group that doesn't exist or read yet
         hasn't caught up.
         """
+        timeout = self._allow_for_delays(timeout)
         polling = Polling(timeout)
         while True:
             with polling.looking():
@@ -70,6 +79,7 @@ class Waits(ABC):
 
         Raises AssertionError after ``timeout`` seconds, with the records that were there.
         """
+        timeout = self._allow_for_delays(timeout)
         polling = Polling(timeout)
         while (records := self._look_for_records(topic, count, polling, timeout)) is None:
             sleep(polling.pause_s)
@@ -77,6 +87,7 @@ class Waits(ABC):
 
     async def wait_for_records_async(self, topic: str, count: int = 1, *, timeout: float = 10) -> list[Record]:
         """Like ``wait_for_records``, but the event loop keeps running."""
+        timeout = self._allow_for_delays(timeout)
         polling = Polling(timeout)
         while (records := await InThread(self._look_for_records, topic, count, polling, timeout)) is None:
             await InThread(sleep, polling.pause_s)
@@ -103,6 +114,7 @@ class Waits(ABC):
 
         >>> broker.wait_for(lambda: broker.lag("billing") == 0)
         """
+        timeout = self._allow_for_delays(timeout)
         polling = Polling(timeout, BROKER_CALLS.read_s)  # a condition may also wait by itself, as a poll does
         while True:
             with polling.looking():
@@ -122,6 +134,7 @@ class Waits(ABC):
     async def wait_for_async(self, condition: Callable[[], T], *, timeout: float = 10) -> T: ...
     async def wait_for_async(self, condition: Callable[[], Any], *, timeout: float = 10) -> Any:
         """Like ``wait_for``, but the event loop keeps running. ``condition`` may be a coroutine function."""
+        timeout = self._allow_for_delays(timeout)
         polling = Polling(timeout, BROKER_CALLS.read_s)
         while True:
             with polling.looking():

@@ -1,4 +1,4 @@
-"""Sets up ``--walrus-port`` and ``--walrus-containers``, which last for a whole pytest run."""
+"""Sets up the plugin's options that last for a whole pytest run."""
 
 from __future__ import annotations
 
@@ -16,9 +16,13 @@ import pytest
 from walrusmq.runtime.network.address import MAX_PORT, REGISTRY_PORT
 from walrusmq.testing.arguments import arguments_from_text
 from walrusmq.testing.broker import Broker, stand_in
+from walrusmq.testing.project import PROJECT
 
 #: Tells child processes, such as xdist's workers, that their parent already serves this port.
 SERVED_PORT_VARIABLE = "_WALRUS_PYTEST_PORT"
+
+#: What only the arguments of a single broker can give.
+ONE_BROKERS = frozenset({"users", "tls", "acls", "strict", "nodes", "port", "ports", "listen", "data.dir"})
 
 _IS_APPLIED = pytest.StashKey[bool]()
 _PORTS = pytest.StashKey[tuple[int, int | None]]()
@@ -37,6 +41,8 @@ def apply_options(config: pytest.Config, options: Mapping[str, object], *, only_
         atexit.register(cleanup.close)
     else:
         config.add_cleanup(cleanup.close)
+
+    _set_up_project(config, cleanup, is_strict=bool(options["walrus_strict"]))
 
     port = _port(options, "walrus_port")
     registry_port = _port(options, "walrus_schema_registry_port")
@@ -80,6 +86,19 @@ def _is_the_program(config: pytest.Config) -> bool:
     program = Path(sys.argv[0])
     is_pytest = "pytest" in (program.stem, program.parent.stem) or program.name == "py.test"
     return is_pytest and config.invocation_params.args == tuple(sys.argv[1:])
+
+
+def _set_up_project(config: pytest.Config, cleanup: ExitStack, *, is_strict: bool) -> None:
+    settings = {name.replace("_", "."): value for name, value in _read_lines(config, "walrus_defaults").items()}
+    if arguments := sorted(settings.keys() & ONE_BROKERS):
+        raise pytest.UsageError(
+            f"walrus_defaults can't have {arguments[0]}, which isn't a setting that all brokers can share: "
+            "use the mark walrus, or walrus_settings"
+        )
+
+    patch = cleanup.enter_context(pytest.MonkeyPatch.context())
+    patch.setattr(PROJECT, "is_strict", is_strict)
+    patch.setattr(PROJECT, "settings", settings)
 
 
 def _replace_docker(config: pytest.Config, cleanup: ExitStack) -> None:
@@ -128,13 +147,18 @@ def _port(options: Mapping[str, object], name: str) -> int | None:
     return int(text)
 
 
-def _settings(config: pytest.Config) -> dict[str, Any]:
+def _read_lines(config: pytest.Config, option: str) -> dict[str, str]:
     settings = {}
-    for line in config.getini("walrus_settings"):
+    for line in config.getini(option):
         name, has_value, value = line.partition("=")
         if not has_value:
-            raise pytest.UsageError(f"each line of walrus_settings must be NAME=VALUE, but one is {line!r}")
-        settings[name.strip().replace(".", "_")] = value.strip()
+            raise pytest.UsageError(f"each line of {option} must be NAME=VALUE, but one is {line!r}")
+        settings[name.strip()] = value.strip()
+    return settings
+
+
+def _settings(config: pytest.Config) -> dict[str, Any]:
+    settings = {name.replace(".", "_"): value for name, value in _read_lines(config, "walrus_settings").items()}
     try:
         return arguments_from_text(settings)
     except ValueError as error:

@@ -13,6 +13,7 @@ from walrusmq.client.admin.offset_queries import find_gaps
 from walrusmq.client.consumer.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.results import Group, Member
@@ -25,6 +26,8 @@ T = TypeVar("T")
 
 MARKER_CHECKS = 200
 """How many times a read polls for ending transactions to finish, before it goes ahead anyway."""
+LISTING_CHECKS = 200
+"""How many times a broker is asked for a new topic. One that lags for longer isn't waited for."""
 
 
 class OverTheWire(Contents):
@@ -46,7 +49,12 @@ class OverTheWire(Contents):
         named = plain_configs(name, configs)
         given = {"partitions": partitions, "replication_factor": replication_factor}
         counts = {name: count for name, count in given.items() if count is not None}
-        self._ask(lambda admin: admin.create_topic(name, configs=named, **counts))
+
+        async def create(admin: Admin) -> None:
+            await admin.create_topic(name, configs=named, **counts)
+            await _wait_until_usable(admin, name)
+
+        self._ask(create)
 
     def _records(self, topic: str, view: View) -> list[Record]:
         async def read(level: IsolationLevel) -> list[Record]:
@@ -191,3 +199,19 @@ async def _described(admin: Admin, name: str) -> Group:
         if position.start_offset is not None
     }
     return Group(name, group.state, tuple(members), starts, is_share_group=True)
+
+
+async def _wait_until_usable(admin: Admin, name: str) -> None:
+    """Kafka's leaders open a new topic's partitions after it is listed, and each broker lists it in its own time."""
+    await admin.find_offsets(name)  # it retries until every leader answers
+
+    request = MetadataRequest(topics=[MetadataRequestTopic(name=name)], allow_auto_topic_creation=False)
+    for node in (await admin.describe_cluster()).nodes:
+        for _ in range(LISTING_CHECKS):
+            try:
+                response = await admin.ask(request, node=node.node_id)
+            except ConnectError:  # no client reaches that broker either
+                break
+            if not any(topic.error_code for topic in response.topics):
+                break
+            await asyncio.sleep(POLL_S)

@@ -287,6 +287,8 @@ class AssignedGroup(ABC):
         for_load_ms = DELAYS_PER_INTERVAL * self.rules.delay_s() * 1000
 
         configured_ms = self.rules.timing(self.group_id).heartbeat_interval_ms
+        if not self.rules.takes_shortcuts:
+            return configured_ms
         return min(round(max(stable_ms, for_size_ms, for_load_ms)), configured_ms)
 
     @property

@@ -49,6 +49,11 @@ class GroupRules:
         """The limit on a group's members."""
         return int(self._settings.value(self._size_setting))
 
+    @property
+    def takes_shortcuts(self) -> bool:
+        """Whether heartbeats are quicker after a change, and a member that seems replaced loses its session early."""
+        return not self._settings.imitates_kafka
+
     def timing(self, group_id: str) -> Timing:
         """Return a group's current session timeout and heartbeat interval."""
         configs = self.image.group_configs.get(group_id, {})

@@ -218,7 +218,7 @@ class ConsumerGroup(AssignedGroup):
         members = self.members
         joined = {member_id for member_id, old in members.before.items() if old is None and member_id in members}
         programs = {(members[member_id].client_id, members[member_id].client_host) for member_id in joined}
-        if not programs:
+        if not (programs and self.rules.takes_shortcuts):
             return
 
         deadline_ms = self.now_ms + RECONNECT_MS + self.rules.timing(self.group_id).heartbeat_interval_ms

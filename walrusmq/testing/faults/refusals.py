@@ -6,8 +6,9 @@ The request isn't carried out. If the fault is aimed at some of its topics or pa
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.refused_responses import IDENTIFYING, UNKNOWN_NUMBERS, ErrorResults
@@ -26,6 +27,8 @@ from walrusmq.protocol.messages.metadata import MetadataResponse
 from walrusmq.protocol.packed import EncodedElement
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.testing.faults.aims import Chooses, fetch_offsets, part_of, topic_name
+
+T = TypeVar("T")
 
 #: Unlike an ACL's denial, an injected error also names the member, and has no offsets.
 MEMBER_FIELDS = frozenset({"member_id", "group_instance_id"})
@@ -82,7 +85,7 @@ def refuse_part(
 
     def add_refusal(served: Any) -> Any:
         refused = refuse(handle, chosen, context, api, code)
-        return when_ready(refused, partial(_merged, _decoded(served, context), context))
+        return when_ready(refused, partial(_merged, changeable(served, context), context))
 
     chosen = part_of(request, context, chooses)
     return when_ready(handle(rest, context), add_refusal)
@@ -107,13 +110,13 @@ def _merged(served: Any, context: Context, refused: Any) -> Any:
 
     field = "topics" if hasattr(served, "topics") else "responses"
     topics = list(getattr(served, field))
-    by_name = {topic_name(topic, context): topic for topic in topics}
+    places = {topic_name(topic, context): place for place, topic in enumerate(topics)}
     for topic in getattr(refused, field):
-        if (same := by_name.get(topic_name(topic, context))) is None:
+        if (place := places.get(topic_name(topic, context))) is None:
             topics.append(topic)
         else:
             inner = "partitions" if hasattr(topic, "partitions") else "partition_responses"
-            getattr(same, inner).extend(getattr(topic, inner))
+            topics[place] = changed(topics[place], **{inner: [*getattr(topics[place], inner), *getattr(topic, inner)]})
 
     setattr(served, field, topics)
     return served
@@ -129,21 +132,32 @@ def _fail_partitions(failing: list[tuple[str, int]], context: Context, code: Err
         if name not in topics:
             known = context.node.image.topic(name)
             topics[name] = FetchableTopicResponse(topic=name, topic_id=known.id if known else bytes(16))
-            response.responses.append(topics[name])
 
         answers = topics[name].partitions
         release(answer.records for answer in answers if _index_of(answer) == index)
         error = PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
-        topics[name].partitions = [*(answer for answer in answers if _index_of(answer) != index), error]
-    return response
+        others = [answer for answer in answers if _index_of(answer) != index]
+        topics[name] = changed(topics[name], partitions=[*others, error])
+    return changed(response, responses=list(topics.values()))
 
 
 def _index_of(answer: PartitionData | EncodedElement) -> int:
     return int.from_bytes(answer[:4]) if isinstance(answer, EncodedElement) else answer.partition_index
 
 
-def _decoded(response: Any, context: Context) -> Any:
-    """A response that can be changed. Of the requests that faults can hit, only Metadata has encoded responses."""
+def changed(part: T, **fields: object) -> T:
+    """A copy of a response's part, with other values. The node may share the original between responses."""
+    part = copy(part)
+    for name, value in fields.items():
+        setattr(part, name, value)
+    return part
+
+
+def changeable(response: Any, context: Context) -> Any:
+    """A response whose fields can be replaced. Its topics can't be changed, because the node may share them.
+
+    Of the requests that faults can hit, only Metadata has encoded responses.
+    """
     if isinstance(response, EncodedResponse):
         return codec(MetadataResponse, context.api_version).decode(response.body, 0)[0]
     return response
@@ -158,11 +172,9 @@ async def _metadata(
     if not isinstance(response, EncodedResponse):
         response = await response
 
-    response = _decoded(response, context)
+    response = changeable(response, context)
     response.error_code = overall_code
-    for topic in response.topics:
-        topic.error_code = code
-        topic.partitions = []
+    response.topics = [changed(topic, error_code=code, partitions=[]) for topic in response.topics]
 
     refused: MetadataResponse = response
     return refused

@@ -20,6 +20,7 @@ from walrusmq.testing.nodes.clock import Clock
 from walrusmq.testing.nodes.disk import TemporaryDisk, TemporaryFolder
 from walrusmq.testing.nodes.reserved_ports import ReservedPorts
 from walrusmq.testing.nodes.security import OWN_LISTENER, Security
+from walrusmq.testing.strict.strictness import Strictness
 
 __tracebackhide__ = True
 
@@ -46,31 +47,45 @@ of nodes. Groups send heartbeats often, and accept very short timeouts.
 """
 
 
-def _defaults_besides(environment: Mapping[str, str]) -> Mapping[str, object]:
-    """Return `DEFAULTS` without the settings in ``environment``, so that the defaults don't override those."""
+def _variables_in(environment: Mapping[str, str]) -> set[str]:
+    """The settings that a container's variables name."""
     if not environment:
-        return DEFAULTS
+        return set()
     from walrusmq.kafka_images.settings.given import name_of
 
-    named = {name_of(variable.removeprefix("WALRUS_")) for variable in environment}
-    return {name: value for name, value in DEFAULTS.items() if name not in named}
+    return {name_of(variable.removeprefix("WALRUS_")) for variable in environment}
 
 
 class Host:
     """Starts, kills and restarts one node in its own thread. Any other thread may call it."""
 
-    def __init__(self, settings: Mapping[str, object], clock: Clock, security: Security) -> None:
-        """``settings`` have dotted names. The entry ``environment`` has a container's variables, if there is one."""
+    def __init__(
+        self,
+        settings: Mapping[str, object],
+        clock: Clock,
+        security: Security,
+        strictness: Strictness,
+        project_defaults: Mapping[str, object],
+    ) -> None:
+        """Settings have dotted names. The entry ``environment`` has a container's variables, if there is one."""
         settings = dict(settings)
         self._environment = cast(Mapping[str, str], settings.pop("environment", {}))
-        self.settings = {**_defaults_besides(self._environment), **settings}
+        variables = _variables_in(self._environment)
+        defaults = {**DEFAULTS, **strictness.settings, **project_defaults}
+        self.settings = {name: value for name, value in defaults.items() if name not in variables} | settings
         if "schema.registry" in settings:
             self.settings.setdefault("schema.registry.listen", ANY_PORT)
 
         self.clock = clock
         self.plan = FaultPlan()
         self.offset_lookups = OffsetLookups()
-        self.plan.watchers.append(self.offset_lookups)
+        self.strictness = strictness
+        self.hasty_writes = strictness.new_hasty_writes()
+        self.plan.watchers += [
+            self.hasty_writes,
+            *strictness.watchers(given={*project_defaults, *variables, *settings}),
+            self.offset_lookups,
+        ]
         self.security = security
 
         self.thread: BrokerThread | None = None
@@ -205,6 +220,7 @@ class Host:
 
     def shut_down(self) -> None:
         """End the node, if there is one, as SIGTERM would."""
+        self.strictness.replication.release(self.hasty_writes)
         self._end_by(lambda: self._end(Node.stop), "shut down")
 
     def wipe(self) -> None:
@@ -288,6 +304,7 @@ class Host:
         settings = Settings.load(given, self._environment)
         settings.hosts_listener = OWN_LISTENER
         settings.allows_tiny_segments = True
+        settings.imitates_kafka = self.strictness.is_strict
 
         if self.registry_address is not None:
             settings.schema_registry = True

@@ -14,6 +14,7 @@ from walrusmq.testing.nodes.host import Host
 from walrusmq.testing.nodes.local_controls import LocalControls, Wanted
 from walrusmq.testing.nodes.network import Network
 from walrusmq.testing.nodes.security import Security
+from walrusmq.testing.strict.strictness import Strictness
 
 __tracebackhide__ = True
 
@@ -23,13 +24,15 @@ T = TypeVar("T")
 class LocalBroker(LocalControls):
     """Implements `Broker`, where the methods are documented. Any thread may call it.
 
-    A `LocalCluster` passes the same ``clock`` and ``security`` to all its nodes.
+    A `LocalCluster` passes the same ``clock``, ``security`` and ``strictness`` to all its nodes. ``defaults`` has the
+    settings of the whole project, by their dotted names.
     """
 
     def __init__(
         self,
         clock: Clock | None = None,
         security: Security | None = None,
+        strictness: Strictness | None = None,
         /,
         *,
         port: int = 0,
@@ -37,11 +40,17 @@ class LocalBroker(LocalControls):
         tls: bool = False,
         acls: Iterable[Acl | list[Acl]] | None = None,
         assert_faults_used: bool = False,
+        strict: bool = False,
+        defaults: Mapping[str, object] | None = None,
         **settings: object,
     ) -> None:
         dotted = {name.replace("_", "."): value for name, value in settings.items()}
         self._host = Host(
-            {"listen": f"127.0.0.1:{port}", **dotted}, clock or Clock(), security or Security(users, tls, acls)
+            {"listen": f"127.0.0.1:{port}", **dotted},
+            clock or Clock(),
+            security or Security(users, tls, acls),
+            strictness or Strictness(is_strict=strict),
+            defaults or {},
         )
         self._port = port
         self._hosts = (self._host,)

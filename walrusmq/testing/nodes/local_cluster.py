@@ -34,6 +34,7 @@ from walrusmq.testing.polling import POLL_S, Polling
 from walrusmq.testing.results import Group
 from walrusmq.testing.state.contents import Span, View
 from walrusmq.testing.state.replicas import shortages
+from walrusmq.testing.strict.strictness import Strictness
 from walrusmq.testing.wire import OverTheWire
 
 __tracebackhide__ = True
@@ -61,7 +62,9 @@ class LocalCluster(LocalControls):
         self, clock: Clock | None = None, /, *, nodes: int = 3, ports: Sequence[int] = (), **settings: Any
     ) -> None:
         self._ports = tuple(ports) or (0,) * nodes
-        self._settings: dict[str, Any] = {**QUICK, **settings}
+        defaults = settings.get("defaults") or {}
+        quick = {name: value for name, value in QUICK.items() if name.replace("_", ".") not in defaults}
+        self._settings: dict[str, Any] = {**quick, **settings}
         self._stack = ExitStack()
         self._thread: BrokerThread | None = None
         self._hosts = ()
@@ -110,7 +113,10 @@ class LocalCluster(LocalControls):
 
     def _new_brokers(self) -> tuple[LocalBroker, ...]:
         security = Security(self._settings.get("users"), bool(self._settings.get("tls")), self._settings.get("acls"))
-        brokers = tuple(LocalBroker(self.clock, security, port=port, **self._settings) for port in self._ports)
+        strictness = Strictness(is_strict=self._settings.get("strict", False))
+        brokers = tuple(
+            LocalBroker(self.clock, security, strictness, port=port, **self._settings) for port in self._ports
+        )
 
         if "schema_registry_listen" in self._settings:  # only one node can have a fixed port
             for broker in brokers[1:]:
@@ -194,6 +200,7 @@ class LocalCluster(LocalControls):
         self._heal(set(self._network.cut_links).intersection(*map(self._links_of, brokers)))
 
     def wait_for_copies(self, *, timeout: float = 30) -> None:
+        self._settle_replication()
         polling = Polling(timeout)
         while True:
             with polling.looking():

@@ -133,10 +133,12 @@ class LocalControls(Contents):
         self._ask(lambda node: create_topic(node.services, name, partitions, replication_factor, named))
 
     def _records(self, topic: str, view: View) -> list[Record]:
+        self._settle_replication()
         reads = self._ask_leaders(lambda _, partition: read_partition(partition, view), of_topic(topic))
         return [record for partition in sorted(reads) for record in decode_reads(partition, reads[partition], view)]
 
     def _count_offsets(self, topic: str) -> int:
+        self._settle_replication()
         return sum(self._ask_leaders(count_offsets, of_topic(topic)).values())
 
     @property
@@ -152,6 +154,7 @@ class LocalControls(Contents):
         return dict(sorted((group.name, group) for groups in found.values() for group in groups))
 
     def _spans(self) -> dict[TopicPartition, Span]:
+        self._settle_replication()
         return self._ask_leaders(span_of, lambda topic, _: not is_internal(topic.name))
 
     def client_config(
@@ -420,6 +423,11 @@ class LocalControls(Contents):
         self._wait_for_leaders(any_partition)
         self._ask_each(lambda node: node.partitions.retention.apply())
 
+    def _settle_replication(self) -> None:
+        """The kit sees every acknowledged record, although a strict cluster replicates some late."""
+        for host in self._hosts[:1]:
+            host.strictness.replication.settle()
+
     def _plan(self, fault: Fault) -> Fault:
         """Add the same fault to every node, so that ``times`` counts the requests to all nodes together."""
         self._hosts_that_are_on()
@@ -452,6 +460,9 @@ class LocalControls(Contents):
 
     def _ask_leaders(self, question: Question[T], wanted: Wanted) -> dict[TopicPartition, T]:
         """Ask the leader of each partition. While a partition moves or fails over, wait for its next leader."""
+        for host in self._hosts[:1]:
+            host.strictness.markers.settle()
+
         answers: dict[TopicPartition, T] = {}
         ends_s = perf_counter() + FAILOVER_TIMEOUT_S
         while True:

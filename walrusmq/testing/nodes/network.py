@@ -36,6 +36,10 @@ class Network:
 
     def kill(self, hosts: Sequence[Host]) -> None:
         """Kill these hosts' nodes. Their links are cut meanwhile, or a dying node would report its disk as failed."""
+        if len(hosts) < len(self.hosts):
+            for host in hosts:
+                host.hasty_writes.note_death()
+
         links = self.links_of(hosts) - self.cut_links
         self.set_cut_links(self.cut_links | links)
         try:

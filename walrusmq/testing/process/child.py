@@ -28,6 +28,7 @@ from walrusmq.runtime.system.piped_process import PipedProcess
 from walrusmq.testing.errors import Forked, ProcessDied
 from walrusmq.testing.process.messages import GREETING, Kind, encode, read_messages, write_all
 from walrusmq.testing.process.unpatched import patched_now_ms, receive, start_thread
+from walrusmq.testing.strict.notes import NOTES
 
 __tracebackhide__ = True
 
@@ -229,6 +230,8 @@ class Child:
             LOG.add(body.decode())
         elif kind is Kind.LOG_RECORD:
             LOG.add_record(*loads(body), is_quiet=self._is_quiet)
+        elif kind is Kind.NOTE:
+            NOTES.add(loads(body))
         elif kind is Kind.FOLDERS:
             self._folder_patterns.add(loads(body))
 

@@ -31,6 +31,7 @@ from walrusmq.testing.nodes.disk import FOLDER_PREFIX
 from walrusmq.testing.process.child import remove_folders
 from walrusmq.testing.process.hosted import Hosted
 from walrusmq.testing.process.messages import GREETING, InheritedState, Kind, encode, read_messages, write_all
+from walrusmq.testing.strict.notes import NOTES
 
 MAX_UNSENT = 10_000
 """While this many messages wait for a suspended parent, log entries are dropped."""
@@ -88,7 +89,7 @@ class Parent(io.TextIOBase):
 
     def send(self, kind: Kind, number: int = 0, body: bytes = b"") -> None:
         """Queue a message. This never blocks, so a node keeps serving while its test is suspended."""
-        if kind not in (Kind.LOG, Kind.LOG_RECORD, Kind.HEARTBEAT) or self._outgoing.qsize() < MAX_UNSENT:
+        if kind not in (Kind.LOG, Kind.LOG_RECORD, Kind.NOTE, Kind.HEARTBEAT) or self._outgoing.qsize() < MAX_UNSENT:
             self._outgoing.put(encode(kind, number, body))
 
     def write(self, text: str) -> int:
@@ -142,6 +143,7 @@ class Server:
     def __init__(self, parent: Parent) -> None:
         self._parent = parent
         self._hosted = Hosted(parent.now_ms, self._adopt)
+        NOTES.add = lambda note: parent.send(Kind.NOTE, body=pickle.dumps(note))
         self._starts: dict[int, Future[None]] = {}
         """The latest start of each object, by its number."""
         self._folder_patterns: set[str] = set()

@@ -37,6 +37,8 @@ class Kind(IntEnum):
     """To the parent: the child is still running."""
     LOG_RECORD = 8
     """To the parent: a pickled ``logging.LogRecord``, and its formatted text."""
+    NOTE = 9
+    """To the parent: a pickled `Note`."""
 
 
 class Reference(NamedTuple):

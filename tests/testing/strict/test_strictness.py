@@ -1,0 +1,248 @@
+"""A strict broker has Kafka's delays and limits, and any other one remarks on what Kafka wouldn't let pass."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from confluent_kafka import Producer
+from support.nodes.embedded import Wire
+from support.waiting import PATIENCE_S
+from support.wire.reading import only_partition
+
+from walrusmq.blocking import Admin
+from walrusmq.client import BrokerError
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from walrusmq.testing.existing import ExistingBroker
+from walrusmq.testing.nodes.local_broker import LocalBroker
+from walrusmq.testing.nodes.local_cluster import LocalCluster
+from walrusmq.testing.strict import late_metadata, late_writes
+from walrusmq.testing.strict.notes import NOTES
+
+LONG_S = 10 * PATIENCE_S
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_notes():
+    NOTES.take()
+
+
+@pytest.fixture
+def strict():
+    with LocalBroker(strict=True, offsets_topic_num_partitions=1, transaction_state_log_num_partitions=1) as broker:
+        yield broker
+
+
+def noted():
+    return "\n".join(note.text for note in NOTES.take())
+
+
+@asynccontextmanager
+async def wire_to(broker):
+    async with Wire(*await asyncio.open_connection("127.0.0.1", broker.port)) as wire:
+        yield wire
+
+
+async def shown(wire, name=None):
+    """Each topic's number of partitions, or its error."""
+    topics = None if name is None else [MetadataRequestTopic(name=name)]
+    response = await wire.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=True), 9)
+    return {
+        each.name: ErrorCode(each.error_code).name if each.error_code else len(each.partitions)
+        for each in response.topics
+    }
+
+
+async def end_offset(wire, name, index=0, isolation_level=0):
+    partition = ListOffsetsPartition(partition_index=index, timestamp=-1, current_leader_epoch=-1)
+    topics = [ListOffsetsTopic(name=name, partitions=[partition])]
+    answer = only_partition(
+        await wire.ask(ListOffsetsRequest(replica_id=-1, isolation_level=isolation_level, topics=topics), 5)
+    )
+    return ErrorCode(answer.error_code).name if answer.error_code else answer.offset
+
+
+def send_large_batch(admin, servers):
+    admin.create_topic("t", configs={"segment.bytes": str(1 << 20), "max.message.bytes": str(5 << 20)})
+    codes = []
+    producer = Producer({"bootstrap.servers": servers, "message.max.bytes": 5 << 20})
+    producer.produce("t", bytes(2 << 20), on_delivery=lambda error, _: codes.append(error.code() if error else 0))
+    assert producer.flush(PATIENCE_S) == 0
+    if codes != [0]:
+        raise BrokerError(ErrorCode(codes[0]), "sending")
+
+
+def shorten_segments(admin, _):
+    admin.create_topic("t")
+    admin.alter_configs("t", {"segment.bytes": "1000"})
+
+
+MISTAKES = [
+    (lambda admin, _: admin.create_topic("t", replication_factor=12), "INVALID_REPLICATION_FACTOR"),
+    (lambda admin, _: admin.create_topic("t", configs={"segment.bytes": "100000"}), "INVALID_CONFIG"),
+    (lambda admin, _: admin.create_topic("t", configs={"walrus.rotation": "off"}), "INVALID_CONFIG"),
+    (shorten_segments, "INVALID_CONFIG"),
+    (lambda admin, _: admin.alter_group_configs("g", {"share.record.lock.duration.ms": "5000"}), "INVALID_CONFIG"),
+    (send_large_batch, "RECORD_LIST_TOO_LARGE"),
+]
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("mistake", "error"), MISTAKES)
+def test_what_kafka_refuses_is_refused_or_else_remarked_on(strict, mistake, error):
+    with Admin(strict.bootstrap_servers) as admin, pytest.raises(BrokerError) as refused:
+        mistake(admin, strict.bootstrap_servers)
+    assert refused.value.code == ErrorCode[error]
+    assert error in noted()
+
+    with LocalBroker() as kind, Admin(kind.bootstrap_servers) as admin:
+        mistake(admin, kind.bootstrap_servers)
+    (remark,) = NOTES.take()
+    assert remark.is_remark
+    assert error in remark.text
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_what_kafka_accepts_gets_no_remark(is_strict):
+    with LocalBroker(strict=is_strict) as broker, Admin(broker.bootstrap_servers) as admin:
+        admin.create_topic("t", replication_factor=3, configs={"min.insync.replicas": "2"})
+        described = admin.describe_configs("t")
+        admin.create_topic("copy", configs={name: each.value for name, each in described.items() if each.value})
+        broker.create_topic("of-the-kit", replication_factor=12, segment_bytes=100)
+    assert not [note for note in NOTES.take() if note.is_remark or "refused the" in note.text]
+
+
+def test_explicit_settings_win():
+    given = {"group_share_min_record_lock_duration_ms": 1000, "group_initial_rebalance_delay_ms": 0}
+    with LocalBroker(strict=True, defaults={"allow.fewer.replicas": "true"}, **given) as broker:
+        assert broker._host.node.settings.group_initial_rebalance_delay_ms == 0
+        with Admin(broker.bootstrap_servers) as admin:
+            admin.alter_group_configs("g", {"share.record.lock.duration.ms": "5000"})
+            admin.create_topic("t", replication_factor=12)
+
+
+def test_a_containers_variable_wins_over_the_switch_and_the_project():
+    variables = {"WALRUS_GROUP_INITIAL_REBALANCE_DELAY_MS": "7", "WALRUS_NUM_PARTITIONS": "5"}
+    defaults = {"num.partitions": "3", "log.retention.ms": "9000"}
+    with LocalBroker(strict=True, defaults=defaults, environment=variables) as broker:
+        settings = broker._host.node.settings
+        assert (settings.group_initial_rebalance_delay_ms, settings.num_partitions) == (7, 5)
+        assert (settings.log_retention_ms, settings.group_share_heartbeat_interval_ms) == (9000, 5000)
+
+
+async def test_changes_of_topics_show_late_but_not_those_of_the_kit(strict, monkeypatch):
+    monkeypatch.setattr(late_metadata, "LATE_S", LONG_S)
+    for name in ("grows", "goes"):
+        strict.create_topic(name)
+
+    async with wire_to(strict) as wire:
+        new = CreatableTopic(name="new", num_partitions=1, replication_factor=1)
+        await wire.ask(CreateTopicsRequest(topics=[new], timeout_ms=10_000), 7)
+        more = CreatePartitionsTopic(name="grows", count=3, assignments=None)
+        await wire.ask(CreatePartitionsRequest(topics=[more], timeout_ms=10_000), 3)
+        await wire.ask(DeleteTopicsRequest(topic_names=["goes"], timeout_ms=10_000), 5)
+
+        assert await shown(wire, "on-demand") == {"on-demand": "UNKNOWN_TOPIC_OR_PARTITION"}
+        assert await shown(wire) == {"grows": 1, "goes": 1}
+        assert [await end_offset(wire, "grows", index) for index in (0, 2)] == [0, "NOT_LEADER_OR_FOLLOWER"]
+        assert "didn't show the new topic 'new'" in noted()
+
+        monkeypatch.setattr(late_metadata, "perf_counter", lambda: float("inf"))
+        assert await shown(wire) == {"new": 1, "grows": 3, "on-demand": 1}
+        assert await end_offset(wire, "grows", 2) == 0
+
+
+@pytest.mark.medium
+async def test_a_topic_of_an_existing_broker_is_usable_once_it_is_created(strict, monkeypatch):
+    monkeypatch.setattr(late_metadata, "OWN_CLIENT_ID", "nobody")
+    with ExistingBroker(strict.bootstrap_servers) as existing:
+        async with wire_to(strict) as wire:
+            existing.create_topic("t", partitions=2)
+            assert await end_offset(wire, "t", 1) == 0
+
+
+@pytest.mark.medium
+async def test_a_transaction_shows_after_its_commit_but_at_once_to_the_kit_and_its_producer(strict, monkeypatch):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    strict.create_topic("t")
+    producer = Producer({"bootstrap.servers": strict.bootstrap_servers, "transactional.id": "x"})
+    producer.init_transactions(PATIENCE_S)
+
+    async with wire_to(strict) as wire:
+        for stable_offset in (0, 2):
+            producer.begin_transaction()
+            producer.produce("t", "a")
+            producer.commit_transaction(PATIENCE_S)
+            assert await end_offset(wire, "t", isolation_level=1) == stable_offset
+
+    assert len(strict.records("t")) == 2
+    assert "transaction of 'x'" in noted()
+
+
+async def test_a_share_worker_gets_its_partitions_with_its_second_heartbeat(strict):
+    strict.create_topic("t")
+    async with wire_to(strict) as wire, asyncio.timeout(PATIENCE_S):
+        await wire.ask(FindCoordinatorRequest(key="g"), 3)
+        request = ShareGroupHeartbeatRequest(group_id="g", member_id="m", subscribed_topic_names=["t"])
+        first = await wire.ask(request, 1)
+        while first.error_code:  # the coordinator is loading
+            first = await wire.ask(request, 1)
+        assert (first.assignment, first.heartbeat_interval_ms) == (None, 5000)
+
+        second = await wire.ask(
+            ShareGroupHeartbeatRequest(group_id="g", member_id="m", member_epoch=first.member_epoch), 1
+        )
+        assert [topic.partitions for topic in second.assignment.topic_partitions] == [[0]]
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("is_strict", "segments"), [(False, 1), (True, 0)])
+def test_a_quiet_segment_is_sealed_by_age_only_without_the_switch(is_strict, segments):
+    with LocalBroker(strict=is_strict, monitor_check_ms=3_600_000) as broker:
+        broker.create_topic("t", segment_ms=60_000)
+        broker.send("t", b"a")
+        broker.clock.advance(minutes=1.5)
+
+        def sealed_after_a_check():
+            broker._ask(lambda node: node.partitions._monitor._check_rollovers())
+            broker._ask(lambda node: node.rollovers.finish(PATIENCE_S))
+            return len(broker._host.node.image.topics_by_name["t"].partitions[0].sealed)
+
+        assert sealed_after_a_check() == segments
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_strict", "acks", "kept"), [(True, "1", 0), (True, "all", 10), (False, "1", 10)])
+def test_a_leader_dies_with_what_only_it_has_acknowledged(monkeypatch, is_strict, acks, kept):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    with LocalCluster(strict=is_strict, replica_lag_time_max_ms=60_000, lease_ms=20_000) as cluster:
+        cluster.create_topic("t", replication_factor=3)
+        offsets = []
+        producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "acks": acks})
+        for number in range(10):
+            producer.produce("t", str(number), on_delivery=lambda _, record: offsets.append(record.offset()))
+            assert producer.flush(PATIENCE_S) == 0
+        assert offsets == list(range(10))
+
+        cluster.leader("t").kill()
+        assert len(cluster.records("t")) == kept
+    assert ("acks=1" in noted()) == (acks == "1")
+
+
+@pytest.mark.slow
+def test_the_kit_sees_the_records_that_a_strict_cluster_has_not_replicated_yet(monkeypatch):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    monkeypatch.setattr(late_writes, "SETTLE_S", PATIENCE_S)
+    with LocalCluster(strict=True, replica_lag_time_max_ms=60_000) as cluster:
+        cluster.create_topic("t", replication_factor=3)
+        producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "acks": 1})
+        producer.produce("t", "a")
+        assert producer.flush(PATIENCE_S) == 0
+        assert len(cluster.records("t")) == 1

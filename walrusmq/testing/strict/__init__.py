@@ -1,0 +1,10 @@
+"""Where a test broker is quicker or kinder than Kafka. A *strict* broker isn't, and any other one *remarks* on it.
+
+What Kafka does at times, a strict broker does every time. It does nothing that Kafka can't.
+
+- ``strictness`` has the settings, and gives each node its watchers of requests. The kit's own calls are exempt.
+- ``limits`` refuses what Kafka refuses, or remarks on it.
+- ``late_metadata`` shows changes of topics late, and ``late_assignments`` gives a share group's members work late.
+- ``late_writes`` holds back the markers of transactions, and the replication of records with ``acks=1``.
+- ``notes`` carries what they have done to the test's process, and ``report`` puts it into pytest's report.
+"""
