@@ -423,9 +423,14 @@ class LocalControls(Contents):
         self._wait_for_leaders(any_partition)
         self._ask_each(lambda node: node.partitions.retention.apply())
 
+    def _settle_markers(self) -> None:
+        """The kit sees every transaction that has ended, although a strict broker writes its markers late."""
+        for host in self._hosts:
+            host.strictness.markers.settle()
+
     def _settle_replication(self) -> None:
         """The kit sees every acknowledged record, although a strict cluster replicates some late."""
-        for host in self._hosts[:1]:
+        for host in self._hosts:
             host.strictness.replication.settle()
 
     def _plan(self, fault: Fault) -> Fault:
@@ -460,8 +465,7 @@ class LocalControls(Contents):
 
     def _ask_leaders(self, question: Question[T], wanted: Wanted) -> dict[TopicPartition, T]:
         """Ask the leader of each partition. While a partition moves or fails over, wait for its next leader."""
-        for host in self._hosts[:1]:
-            host.strictness.markers.settle()
+        self._settle_markers()
 
         answers: dict[TopicPartition, T] = {}
         ends_s = perf_counter() + FAILOVER_TIMEOUT_S

@@ -52,7 +52,11 @@ class Holds:
         """Call ``go_on`` in this thread after `HOLD_S`, or when the key is released."""
         self.release(key)
         hold = self._held[key] = _Hold(asyncio.get_running_loop(), go_on)
-        hold.loop.call_later(HOLD_S, lambda: self._held.get(key) is hold and self.release(key))
+        hold.loop.call_later(HOLD_S, self._end, key, hold)
+
+    def _end(self, key: Hashable, hold: _Hold) -> None:
+        if self._held.get(key) is hold:
+            self.release(key)
 
     def await_too(self, key: Hashable, is_done: Callable[[], bool]) -> None:
         """Make `settle` wait for this. It replaces the key's earlier condition."""
