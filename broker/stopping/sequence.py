@@ -30,6 +30,7 @@ from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.on_demand import OnDemand
 from walrusmq.protocol.errors import BrokerNotAvailable
 from walrusmq.protocol.features import Feature
+from walrusmq.runtime.work.tasks import start_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.assembly.client_ports import ClientPorts
@@ -205,7 +206,7 @@ class Stop:
     async def shut_down(self) -> bool:
         """Steps 5 to 8. Returns False if they aren't over in time. They then go on, and a further call waits again."""
         if self._shutdown is None:
-            self._shutdown = asyncio.get_running_loop().create_task(self._shut_down(), name="stop")
+            self._shutdown = start_task(self._shut_down(), name="stop")
         await asyncio.wait([self._shutdown], timeout=self.budget.shutdown_s)
 
         if not self._shutdown.done():

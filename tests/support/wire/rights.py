@@ -135,7 +135,7 @@ CASES = [
     Case("SyncGroup", MEMBER, [GROUP], on_g("read")),
     Case("DescribeGroups", {"groups": ["g"]}, [GROUP], on_g("describe")),
     Case("ListGroups", {}, []),
-    *(Case(f"{verb}DelegationToken", {}, []) for verb in ("Create", "Renew", "Expire", "Describe")),
+    *(Case(f"{verb}DelegationToken", {}, [64]) for verb in ("Create", "Renew", "Expire", "Describe")),
     Case("ApiVersions", {"client_software_name": "a", "client_software_version": "1"}, []),
     Case(
         "CreateTopics", {"topics": [NEW_TOPIC], "validate_only": True, **TIMEOUT}, [TOPIC], [may("create", topic="new")]

@@ -1,0 +1,16 @@
+"""RenewDelegationToken: refused, because there are no delegation tokens (KIP-48)."""
+
+from __future__ import annotations
+
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
+from walrusmq.broker.handlers.steps.token_refusals import no_time, refusal_for
+from walrusmq.broker.server.handling import handles
+from walrusmq.protocol.messages.renew_delegation_token import RenewDelegationTokenRequest, RenewDelegationTokenResponse
+
+
+@handles(RenewDelegationTokenRequest, needs=NO_PERMISSIONS)
+def renew_delegation_token(request: RenewDelegationTokenRequest, context: Context) -> RenewDelegationTokenResponse:
+    """Answer with the error that Kafka gives this client."""
+    code = refusal_for(context)
+    return RenewDelegationTokenResponse(error_code=code, expiry_timestamp_ms=no_time(code))
