@@ -105,6 +105,9 @@ class _Layout(NamedTuple):
     has_value: bool
 
 
+_OF_EXPORTS = _Layout(is_kcats=False, is_rpks=False, is_foreign=True, has_value=True)
+
+
 class DumpReader:
     """Turns lines into records. An object may take several lines, as rpk and jq print it.
 
@@ -122,6 +125,8 @@ class DumpReader:
         self._missing_value = missing_value
         self._layouts: dict[tuple[str, ...], _Layout] = {}
         """By the names of the fields."""
+        self._needs_text = False
+        """Whether the latest record needed `_as_written`. The next ones then probably do too."""
         self._begun = bytearray()
         self._depth = 0
 
@@ -175,7 +180,7 @@ class DumpReader:
 
         Otherwise the result is None, and `parse` must take each line, which also finds the one that is wrong.
         """
-        if self._begun or not self._layouts or max(map(len, lines)) > MAX_PARTS:
+        if self._begun or self._needs_text or not self._layouts or max(map(len, lines)) > MAX_PARTS:
             return None
 
         texts = [line.decode("utf-8", "surrogateescape") for line in lines]
@@ -205,8 +210,10 @@ class DumpReader:
         text = data.decode("utf-8", "surrogateescape")  # kcat prints binary values as they are
         try:
             try:
+                self._needs_text = False
                 return self._from_fields(_quickly(text), text)
             except _NeedsText:
+                self._needs_text = True
                 return self._from_fields(_as_written(text), text)
         except _NeedsText:
             raise BadRecord("has a key, value or header that isn't text") from None
@@ -216,7 +223,7 @@ class DumpReader:
     def _from_fields(self, fields: Fields, text: str) -> InputRecord:
         if tool := tool_of(fields):
             fields = self._from_export(tool, fields, text)
-            layout = self._recognise(fields)._replace(is_foreign=True)
+            layout = _OF_EXPORTS
         elif (known := self._layouts.get(names := tuple(fields))) is not None:
             layout = known
         else:
@@ -385,32 +392,36 @@ def _leaf(text: str) -> object:
 def _members(text: str) -> Iterator[tuple[str, str]]:
     """The name and text of each member of an object. The items of a list have empty names."""
 
-    def after_blanks(at: int) -> int:
-        blanks = _BLANKS.match(text, at)
-        assert blanks is not None
-        return blanks.end()
-
-    def after(mark: str, at: int) -> int:
-        if not text.startswith(mark, at):
-            raise json.JSONDecodeError(f"expecting {mark!r}", text, at)
-        return after_blanks(at + 1)
-
-    start = after_blanks(0)
+    start = _after(text, 0)
     closer = "}" if text[start] == "{" else "]"
-    at = first = after_blanks(start + 1)
+    at = first = _after(text, start + 1)
     while not text.startswith(closer, at):
         if at != first:
-            at = after(",", at)
+            at = _after(text, at, ",")
         name = ""
         if closer == "}":
-            after('"', at)
+            if not text.startswith('"', at):
+                raise json.JSONDecodeError("expecting '\"'", text, at)
             name, at = _decode(text, at)
-            at = after(":", after_blanks(at))
+            at = _after(text, _after(text, at), ":")
         _, end = _decode(text, at)
         yield name, text[at:end]
-        at = after_blanks(end)
-    if (end := after(closer, at)) < len(text):
+        at = _after(text, end)
+    if (end := _after(text, at, closer)) < len(text):
         raise json.JSONDecodeError("text after the object", text, end)
+
+
+def _after(text: str, at: int, mark: str = "") -> int:
+    """The place after a mark that must stand at ``at``, and after any blanks. Raises JSONDecodeError."""
+    if mark and not text.startswith(mark, at):
+        raise json.JSONDecodeError(f"expecting {mark!r}", text, at)
+
+    at += len(mark)
+    if text[at : at + 1] not in " \t\r\n":
+        return at
+    blanks = _BLANKS.match(text, at)
+    assert blanks is not None
+    return blanks.end()
 
 
 def fields_of(text: str) -> dict[str, str]:
