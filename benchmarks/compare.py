@@ -1,7 +1,7 @@
 """Compare WalrusMQ with Apache Kafka: ``python -m benchmarks.compare``. It needs Linux, Java, Maven and openssl.
 
-It prints the tables of docs/performance.md, which explains them. Run nothing else on the machine. A row that fails says
-so, and the exit status is then 1.
+It prints the tables of docs/reference/performance.md, which explains them. Run nothing else on the machine.
+A row that fails says so, and the exit status is then 1.
 """
 
 from __future__ import annotations
@@ -184,10 +184,10 @@ def _killed_leader(index: int) -> Round:
 
 
 def write_pages(root: Path, lines: Sequence[str]) -> None:
-    """Write a run's tables into docs/performance.md, and its main figures into the README."""
+    """Write a run's tables into docs/reference/performance.md, and its main figures into the README."""
     headlines = dict.fromkeys(line for line in lines if line.startswith(HEADLINES))
     without_ratios = ["|".join(line.split("|")[:5]).removesuffix("|") + "|" for line in headlines]
-    replace_output(root / "docs" / "performance.md", BEGIN, lines)
+    replace_output(root / "docs/reference/performance.md", BEGIN, lines)
     replace_output(root / "README.md", BEGIN, without_ratios)
 
 
@@ -215,7 +215,7 @@ def main(arguments: list[str]) -> int:
         help="WalrusMQ's setting after the first table (default never, as in Kafka)",
     )
     parser.add_argument("--habits", action="store_true", help="measure compaction, lz4 topics and commits instead")
-    parser.add_argument("--write", action="store_true", help="also update docs/performance.md and the README")
+    parser.add_argument("--write", action="store_true", help="also update docs/reference/performance.md and the README")
     options = parser.parse_args(arguments)
     if options.runs < 1 or options.warm_up < 0 or not options.scale >= 0.001:
         parser.error("--runs must be at least 1, --warm-up at least 0, and --scale at least 0.001")
@@ -225,7 +225,7 @@ def main(arguments: list[str]) -> int:
         sys.exit(str(error))
     comparison.run()
     if options.write and options.habits:
-        replace_output(ROOT / "docs" / "performance.md", BEGIN_HABITS, comparison.lines)
+        replace_output(ROOT / "docs/reference/performance.md", BEGIN_HABITS, comparison.lines)
     elif options.write:
         write_pages(ROOT, comparison.lines)
     return int(comparison.has_failed)

@@ -1,4 +1,4 @@
-"""The memory, open files and disk space of a node, for docs/production.md: ``python -m benchmarks.sizes``.
+"""The memory, open files and disk space of a node, for docs/guides/production.md: ``python -m benchmarks.sizes``.
 
 Three nodes run with the default settings, so each has a replica of every partition. Each step adds to the load of the
 steps before it. A figure is the largest among the three nodes. This needs Linux, because it reads ``/proc``.

@@ -134,7 +134,7 @@ def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.sizing", description=__doc__)
     parser.add_argument("--runs", type=int, default=3, help="rounds; the median is reported (default 3)")
     parser.add_argument("--seconds", type=float, default=2.0, help="the length of a round (default 2)")
-    parser.add_argument("--write", action="store_true", help="also update docs/performance.md")
+    parser.add_argument("--write", action="store_true", help="also update docs/reference/performance.md")
     options = parser.parse_args(arguments)
     if options.runs < 1 or not 0 < options.seconds <= 3600:
         parser.error("--runs must be at least 1, and --seconds above 0 and at most 3600")
@@ -148,7 +148,7 @@ def main(arguments: list[str]) -> None:
 
     print(*lines, sep="\n")
     if options.write:
-        replace_output(ROOT / "docs" / "performance.md", BEGIN, lines)
+        replace_output(ROOT / "docs/reference/performance.md", BEGIN, lines)
 
 
 if __name__ == "__main__":

@@ -252,7 +252,7 @@ class DataFolder:
             raise ForeignFolder(
                 f"{self.path} holds Apache Kafka's data, which WalrusMQ can't read and hasn't touched: give this node "
                 "a new volume, or another folder as data.dir. `walrusmq copy` brings topics over from a running "
-                "Kafka: see docs/from-kafka.md"
+                "Kafka: see docs/guides/from-kafka.md"
             )
         for name in DATA_NAMES:
             if name in names:

@@ -1,4 +1,4 @@
-# Three nodes, Prometheus and Grafana: `docker compose -f deploy/compose.yaml up --build`. docs/containers.md says more.
+# Three nodes, Prometheus and Grafana: `docker compose -f deploy/compose.yaml up --build`. docs/guides/containers.md says more.
 version: "3.7" # only docker-compose 1 needs this
 
 x-node: &node

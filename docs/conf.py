@@ -30,7 +30,7 @@ def copy_pictures(app):
 
 def include_examples(app, page, source):
     """Include an example below each link to it that is alone on its line. Code hosts can't render the directive."""
-    link = r"^\[.+\]\((\.\./examples/.+\.py)\)$"
+    link = r"^\[.+\]\((\.\./\.\./examples/.+\.py)\)$"
     source[0] = re.sub(link, r"\g<0>\n\n```{literalinclude} \1\n:language: python\n```", source[0], flags=re.MULTILINE)
 
 
@@ -42,7 +42,7 @@ def add_navigation(app, page, source):
     introduction, *sections = source[0].split("\n## ")
     for section in sections:
         caption = section.partition("\n")[0]
-        pages = "\n".join(re.findall(r"^- \[.+?\]\(([\w-]+)\.\w+\)", section, flags=re.MULTILINE))
+        pages = "\n".join(re.findall(r"^- \[.+?\]\(([\w/-]+)\.\w+\)", section, flags=re.MULTILINE))
         introduction += f"\n```{{toctree}}\n:caption: {caption}\n:hidden:\n\n{pages}\n```\n"
 
     source[0] = "\n## ".join([introduction, *sections])

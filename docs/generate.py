@@ -258,7 +258,7 @@ def renewed(page: str) -> str:
 
 def stale(folder: Path = DOCS) -> dict[Path, str]:
     """The pages that are out of date, with their new text."""
-    pages = {path: path.read_text() for path in sorted(folder.glob("*.md"))}
+    pages = {path: path.read_text() for path in sorted(folder.rglob("*.md"))}
     return {path: new for path, text in pages.items() if (new := renewed(text)) != text}
 
 

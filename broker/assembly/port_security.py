@@ -49,7 +49,9 @@ def report_open_ports(found: list[PortSecurity]) -> None:
     if open_ones := [
         described.address for described in for_clients if described.advice and described.exposure >= Exposure.MACHINE
     ]:
-        logger.warning("anybody who reaches %s gets in without a login: see docs/logins.md", " or ".join(open_ones))
+        logger.warning(
+            "anybody who reaches %s gets in without a login: see docs/guides/logins.md", " or ".join(open_ones)
+        )
 
     for described in found:
         if described.name in (HTTP, REGISTRY) and described.advice and described.exposure >= Exposure.MACHINE:
@@ -68,7 +70,7 @@ def _for_clients(settings: Settings) -> Iterator[PortSecurity]:
         if port.is_open:
             described = _open(port.name, port.address, _anonymous_permissions(settings))
             if described.exposure == Exposure.NETWORK or not all(other.is_open for other in protection.ports):
-                described.advice = "close it, or give it logins or client certificates: see docs/logins.md"
+                described.advice = "close it, or give it logins or client certificates: see docs/guides/logins.md"
             yield described
         else:
             who = _who(login=port.needs_login, certificate=port.needs_certificate)
@@ -115,7 +117,7 @@ def _for_nodes(settings: Settings, *, needs_secret: bool) -> PortSecurity:
     if needs_secret or has_tls:
         secret = "cluster.secret" if settings.cluster_secret else "the file cluster.secret in the data folder"
         who = _describe_credentials({secret: needs_secret, "a certificate": has_tls})
-        advice = "set security.inter.broker.protocol=SSL, in the two rolling restarts that docs/tls.md describes"
+        advice = "set security.inter.broker.protocol=SSL, in the two rolling restarts that docs/guides/tls.md describes"
         described = _closed(INTERNAL, address, who, advice, has_tls=has_tls)
     else:
         described = _open(INTERNAL, address, ", as a node")

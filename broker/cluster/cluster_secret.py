@@ -76,6 +76,7 @@ class ClusterSecret:
             if unproven:
                 why = f"these nodes are down, older, unprotected or another user's: {', '.join(map(str, unproven))}"
             logger.warning(
-                "users of this machine can still pose as a member at internal.listen, because %s. See docs/logins.md",
+                "users of this machine can still pose as a member at internal.listen, because %s. "
+                "See docs/guides/logins.md",
                 why,
             )

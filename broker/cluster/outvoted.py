@@ -41,7 +41,7 @@ def outvoted_problem(path: str) -> str:
     return (
         f"the cluster has gone back to an older state, and lacks records that this node has kept in {path}. "
         f"{dump} lists them, and `walrusmq dump FILE --export | walrusmq produce TOPIC --json` sends "
-        "them again. Groups may skip records until they are reset: see docs/backup.md. Then delete that folder"
+        "them again. Groups may skip records until they are reset: see docs/guides/backup.md. Then delete that folder"
     )
 
 

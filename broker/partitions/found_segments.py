@@ -51,7 +51,7 @@ The random part keeps two restores of one backup from giving out the same ids.
 LOSSES = frozenset({Finding.LOST_JOURNAL, Finding.LOST_TOPICS})
 MOVE_ADVICE = (
     ". A folder that is only moved keeps its offsets if you run `walrusmq node recover --moved` on it, between a clean "
-    "stop and its next start: see docs/clusters.md"
+    "stop and its next start: see docs/guides/clusters.md"
 )
 
 

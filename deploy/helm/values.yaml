@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to use these values.
+# docs/guides/kubernetes.md explains how to use these values.
 
 image:
   repository: "" # required: the image that you have pushed, such as registry.example.com/walrusmq
@@ -18,7 +18,7 @@ resources:
   requests: {cpu: 250m, memory: 256Mi}
   limits: {memory: 1Gi}
 
-# Any setting of docs/settings.md, such as `log.retention.ms: 30d`. A change restarts the pods one by one.
+# Any setting of docs/reference/settings.md, such as `log.retention.ms: 30d`. A change restarts the pods one by one.
 config:
   num.partitions: 3
 extraEnvVars: [] # as in a container's `env`

@@ -1,4 +1,4 @@
-# Three nodes: `kubectl apply -k deploy/kubernetes`. Read docs/kubernetes.md first: they need an image and a secret.
+# Three nodes: `kubectl apply -k deploy/kubernetes`. Read docs/guides/kubernetes.md first: they need an image and a secret.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -12,7 +12,7 @@ images:
     newName: walrusmq # change this to the image in your registry
     newTag: latest # give each build its own tag: a machine doesn't pull a tag that it has already
 
-# Any setting of docs/settings.md can go here. A change restarts the pods one by one.
+# Any setting of docs/reference/settings.md can go here. A change restarts the pods one by one.
 configMapGenerator:
   - name: walrusmq
     literals:

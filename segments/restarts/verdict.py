@@ -1,7 +1,7 @@
 """What has happened to a data folder since its last use, and what a starting node does about it. No I/O.
 
 `judge` turns the `Evidence` into rows of the table `Finding`. Several rows may apply, and the node takes the actions
-of all of them. ``docs/data-folder.md`` lists the files that the evidence comes from.
+of all of them. ``docs/internals/data-folder.md`` lists the files that the evidence comes from.
 
 Some evidence arrives only when the journal and the metadata log are read. So a start judges twice: the first verdict
 says how to read those two, and everything else gets the second. A start removes evidence, so it first notes each

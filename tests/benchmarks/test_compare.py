@@ -65,14 +65,14 @@ def test_the_warm_up_repeats_the_loads_until_its_time_is_over_even_if_one_fails(
 
 
 def test_a_run_replaces_the_tables_of_the_page_and_the_readme_and_nothing_else(tmp_path):
-    (tmp_path / "docs").mkdir()
+    (tmp_path / "docs/reference").mkdir(parents=True)
     head = ["| load | unit | WalrusMQ | Kafka 4 | ratio |", "| --- | --- | ---: | ---: | ---: |"]
     start, failed = "| start | MB idle | 1 | 2 | 0.5 |", "| consume | broker CPU s/GB | **failed:** no answer |"
     alone = ["| load | unit | WalrusMQ |", "| --- | --- | ---: |", "| three idle nodes | % of a core | 2 |"]
     lines = ["a machine", "", *head, start, "", *head, failed, "| TLS, consume | broker CPU s/GB |", "", *alone]
 
     short = ["| load | unit | WalrusMQ | Kafka 4 |", "| --- | --- | ---: | ---: |", "| start | MB idle | 1 | 2 |"]
-    expected = {"docs/performance.md": lines, "README.md": [*short, failed]}
+    expected = {"docs/reference/performance.md": lines, "README.md": [*short, failed]}
     for name in expected:
         (tmp_path / name).write_bytes((ROOT / name).read_bytes())
     write_pages(tmp_path, lines)

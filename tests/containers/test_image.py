@@ -24,7 +24,7 @@ from testcontainers.core.network import Network
 from benchmarks.containers import HTTP_PORT, CheckedTraffic, until
 from walrusmq.testing import WalrusMQContainer
 
-PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
+PAGE = Path(__file__).parents[2] / "docs/guides/testing.md"
 MAX_ADDED_BYTES = 95_000_000
 WITH_SLOW_DISK = """
 import os, time, walrusmq.cli
@@ -201,7 +201,7 @@ def test_the_example_in_the_testing_docs_passes(image: str, tmp_path: Path) -> N
 
 def test_the_commands_in_the_container_docs_work(image: str, volume: str, engine: docker.DockerClient) -> None:
     """Uses a free name and port. The fixture has built the image."""
-    page = (re.sub(r"(?<=[ecv] )walrus\b", volume, snippet) for snippet in snippets("docs/containers.md"))
+    page = (re.sub(r"(?<=[ecv] )walrus\b", volume, snippet) for snippet in snippets("docs/guides/containers.md"))
     (_build, start), use, *_ = map(commands, page)
     subprocess.run(start.replace("9092:9092", f":9092 --network {isolation.default_network}"), shell=True, check=True)
     container = engine.containers.get(volume)

@@ -25,7 +25,7 @@ from benchmarks.containers import until
 
 FOLDER = Path(__file__).parents[2] / "deploy" / "kubernetes"
 NAMESPACE = "shop"
-SECRETS = {("walrusmq", "cluster-secret"): "as in docs/kubernetes.md"}
+SECRETS = {("walrusmq", "cluster-secret"): "as in docs/guides/kubernetes.md"}
 
 Manifests = dict[tuple[str, str], Any]
 """By kind and name."""

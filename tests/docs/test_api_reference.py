@@ -11,7 +11,7 @@ import pytest
 
 from walrusmq import client, testing
 
-PAGE = (Path(__file__).parents[2] / "docs" / "api.rst").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/reference/api.rst").read_text()
 NAMES = re.findall(r"auto(?:class|exception|function):: ([\w.]+)", PAGE) + [
     f"{module}.{name}"
     for module, members in re.findall(r"automodule:: (\S+)\s+:members: ((?:\w+,\s+)*\w+)", PAGE)

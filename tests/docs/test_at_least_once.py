@@ -17,7 +17,7 @@ from walrusmq.testing import Broker
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "at-least-once.md").read_text()
+PAGE = (ROOT / "docs/guides/at-least-once.md").read_text()
 #: What a service with each library's defaults doesn't have.
 PRECAUTIONS = {
     "confluent-kafka": r'"enable.auto.commit": False, |consumer.commit\(.*',
@@ -115,7 +115,7 @@ def test_the_quick_check_tells_each_safe_service_from_the_defaults():
         failure = failures[service_with_defaults(library)]
         assert "loses records" in failure
         assert f"library:    {library}\n" in failure
-        assert f"docs/at-least-once.md#{library.lower()}\n" in failure
+        assert f"docs/guides/at-least-once.md#{library.lower()}\n" in failure
 
 
 def test_the_quick_check_on_the_page_passes_for_a_safe_service(tmp_path):

@@ -13,7 +13,7 @@ import pytest
 from walrusmq import client
 from walrusmq.testing import Broker
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = Path(__file__).parents[2] / "docs/guides"
 PAGES = ["quick-start.md", "clients.md", "from-aiokafka.md", "integrations.md", "queues.md"]
 NEED_AN_AUTHORIZER = {"create_acls", "delete_acls", "list_acls"}
 """The examples run on a broker that has none."""

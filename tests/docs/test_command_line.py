@@ -15,7 +15,7 @@ from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
-PAGE = Path(__file__).parents[2] / "docs" / "command-line.md"
+PAGE = Path(__file__).parents[2] / "docs/guides/command-line.md"
 LIMIT_S = 60
 
 

@@ -39,19 +39,33 @@ def test_every_generator_is_used_in_a_page(generate: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_every_file_and_heading_that_a_page_links_to_exists(page: Path) -> None:
-    for name, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", page.read_text()):
+    text = page.read_text()
+    links = re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", text)
+    pictures = [(name, "") for name in re.findall(r'\bsrc(?:set)?="([^":]+)"', text)]
+
+    for name, anchor in links + pictures:
         target = page.parent / name if name else page
         assert target.exists(), name
         assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
 
 
 def test_every_page_and_heading_that_a_message_or_a_deployment_file_names_exists() -> None:
-    packages = ("broker", "consensus", "examples", "metrics", "protocol", "scripts", "segments", "walrusmq")
+    packages = (
+        "benchmarks",
+        "broker",
+        "consensus",
+        "examples",
+        "metrics",
+        "protocol",
+        "scripts",
+        "segments",
+        "walrusmq",
+    )
     sources = [source for package in packages for source in ROOT.glob(f"{package}/**/*.*")]
-    sources += [*ROOT.glob("deploy/**/*.*"), ROOT / "Dockerfile", ROOT / "run"]
+    sources += [*ROOT.glob("deploy/**/*.*"), *ROOT.glob(".ci/*"), ROOT / "Dockerfile", ROOT / "run", *PAGES]
     texts = [source.read_text(errors="replace") for source in sources if source.is_file() and source.suffix != ".pyc"]
 
-    links = {link for text in texts for link in re.findall(r"(docs/[\w-]+\.md)(?:#([\w-]*))?", text)}
+    links = {link for text in texts for link in re.findall(r"(docs/[\w/-]+\.md)(?:#([\w-]*))?", text)}
     assert any(anchor for _, anchor in links)
     assert [name for name, _ in links if not (ROOT / name).exists()] == []
     assert [(name, anchor) for name, anchor in links if anchor and anchor not in anchors(ROOT / name)] == []
@@ -61,8 +75,15 @@ def test_every_page_and_heading_that_a_message_or_a_deployment_file_names_exists
     assert [part for text in texts for part in re.findall(in_parts, text)] == []
 
 
+def test_the_start_page_lists_every_page() -> None:
+    docs = ROOT / "docs"
+    listed = re.findall(r"^- \[.+?\]\((.+?)\)", (docs / "index.md").read_text(), re.MULTILINE)
+    pages = [page.relative_to(docs).as_posix() for page in (*docs.rglob("*.md"), *docs.rglob("*.rst"))]
+    assert sorted([*listed, "index.md"]) == sorted(pages)
+
+
 def test_the_compatibility_page_gives_a_reason_for_each_api_of_kafka_that_isnt_served() -> None:
-    page = (ROOT / "docs" / "compatibility.md").read_text()
+    page = (ROOT / "docs/reference/compatibility.md").read_text()
     table = page.partition("| keys | APIs | why they aren't served |")[2].partition("\n\n")[0]
     listed = [int(key) for keys in re.findall(r"^\| ([0-9, ]+) \|", table, re.MULTILINE) for key in keys.split(",")]
     kafkas = {vector["apiKey"] for _, vector in read_vectors(ROOT / "tests" / "data" / "wire" / "frames.jsonl.gz")}
@@ -71,9 +92,9 @@ def test_the_compatibility_page_gives_a_reason_for_each_api_of_kafka_that_isnt_s
 
 
 def test_the_releases_the_changelog_and_the_package_agree_on_the_versions() -> None:
-    page = (ROOT / "docs" / "releases.md").read_text()
+    page = (ROOT / "docs/reference/releases.md").read_text()
     versions = re.findall(r"^\| (\d+\.\d+\.\d+) \|", page, re.MULTILINE)
     assert versions[-1] == __version__
-    notes = (ROOT / "docs" / "older-releases.md").read_text() + page
+    notes = (ROOT / "docs/reference/older-releases.md").read_text() + page
     assert re.findall(r"^###? From (\S+)", notes, re.MULTILINE) == versions[:-1]
     assert re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE) == versions[::-1]

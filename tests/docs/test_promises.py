@@ -46,7 +46,7 @@ def test_each_failure_in_the_manuals_table_has_a_row_with_its_tests() -> None:
         section = (ROOT / folder / "promises.md").read_text().split("## What survives what")[1].split("\n## ")[0]
         return re.findall(r"^\| (.+?) \|", section, re.MULTILINE)[2:]
 
-    assert failures("tests") == failures("docs") != []
+    assert failures("tests") == failures("docs/reference") != []
 
 
 @EACH_PAGE

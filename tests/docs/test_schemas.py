@@ -9,7 +9,7 @@ from support.processes.pages import LIMIT_S, snippets
 
 from walrusmq.cli import main
 
-PAGE = "docs/schemas.md"
+PAGE = "docs/guides/schemas.md"
 FIRST, CHANGED = snippets(PAGE, "json")
 
 

@@ -1,4 +1,4 @@
-"""The recipe in ``docs/logins.md`` secures a running cluster. Only the ports and the folder differ from the page."""
+"""The recipe in ``docs/guides/logins.md`` secures a running cluster. Only the ports and the folder differ."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ class Member(BrokerProcess):
 
 
 def test_a_cluster_is_secured_and_changes_its_secret_and_certificates_while_its_clients_run(tmp_path: Path) -> None:
-    *_, prepare, grant = snippets("docs/logins.md")
-    both_ways, closed, _ = snippets("docs/logins.md", "toml")
+    *_, prepare, grant = snippets("docs/guides/logins.md")
+    both_ways, closed, _ = snippets("docs/guides/logins.md", "toml")
     for user in "admin", "shop":
         (tmp_path / f"{user}.password").write_text(PASSWORD)
     nodes = [Member(tmp_path / name) for name in ("one", "two", "three")]

@@ -15,7 +15,7 @@ from support.processes.pages import ROOT, Terminal, commands, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-FOUND, ROLL_OVER, DRAIN, MOVE, RECOVER = map(commands, snippets("docs/clusters.md"))
+FOUND, ROLL_OVER, DRAIN, MOVE, RECOVER = map(commands, snippets("docs/guides/clusters.md"))
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def cluster(terminal: Terminal) -> Terminal:
 def test_a_cluster_rolls_over_drains_and_shrinks(cluster: Terminal) -> None:
     assert "node 3 leads" in cluster.run("\n".join(ROLL_OVER))
     assert "node 2 leads nothing" in cluster.run("\n".join(DRAIN))
-    (remove, *_, removed), _ = map(commands, snippets("docs/clusters.md", "console"))
+    (remove, *_, removed), _ = map(commands, snippets("docs/guides/clusters.md", "console"))
     assert cluster.run(remove.removeprefix("$ ")).splitlines()[-1] == removed
 
 
@@ -67,21 +67,23 @@ def test_a_node_moves_to_a_larger_disk(terminal: Terminal) -> None:
 
 
 def test_a_gateway_serves_clients(terminal: Terminal) -> None:
-    (serve,) = snippets("docs/gateway.md")
+    (serve,) = snippets("docs/guides/gateway.md")
     address = free_address()
     terminal.serve(serve.replace("0.0.0.0:9095", address))
     assert terminal.run(f"walrusmq produce logs hello --bootstrap {address}") == "sent 1 record to logs\n"
 
 
 def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
-    (file,) = snippets("docs/containers.md", "ini")
+    (file,) = snippets("docs/guides/containers.md", "ini")
     terminal.environment |= dict(line.split("=") for line in file.splitlines() if not line.startswith("#"))
     settings = json.loads(terminal.run("walrusmq config --json"))
     assert settings["join"]["value"] == "node-1.example.com:9093,node-3.example.com:9093"
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
-    back_up, restore, empty_stamps, *_ = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
+    back_up, restore, empty_stamps, *_ = (
+        snippet.replace("/backups/", "") for snippet in snippets("docs/guides/backup.md")
+    )
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
     terminal.close()  # tests/interop/test_backup.py copies a running node, where cp may miss a temporary file
@@ -112,7 +114,7 @@ def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal,
     terminal.serve(serve_live)
     terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
 
-    recipe = snippets("docs/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
+    recipe = snippets("docs/guides/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
     recipe = recipe.replace("s3://records/rescue", (tmp_path / "other").as_uri())
     serve, copy = commands(recipe.replace("SNAPSHOT_URL", snapshot.as_uri()))
     terminal.serve(serve)
@@ -137,7 +139,7 @@ def test_the_simulator_runs(command: str) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
-@pytest.mark.parametrize("command", commands("".join(snippets("docs/performance.md"))))
+@pytest.mark.parametrize("command", commands("".join(snippets("docs/reference/performance.md"))))
 def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
     """One short figure each: tests/benchmarks/ covers the others."""
     cpu = min(os.sched_getaffinity(0))
@@ -147,7 +149,7 @@ def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
 
 def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
     """The steps for a bad record are in a list. tests/interop/test_skipped_records.py runs those."""
-    describe, clients, slow_log, dump = snippets("docs/troubleshooting.md")
+    describe, clients, slow_log, dump = snippets("docs/guides/troubleshooting.md")
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs hello")
     assert "reset slow.request.ms" in terminal.run(slow_log)
@@ -162,7 +164,7 @@ def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
 
 
 def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:
-    (make, serve), (doctor,), (add,) = map(commands, snippets("docs/tls.md"))
+    (make, serve), (doctor,), (add,) = map(commands, snippets("docs/guides/tls.md"))
     terminal.run(make)
     terminal.serve("env WALRUS_LISTEN= " + serve.replace(":9092", ":0"))
     assert "speaks TLSv1.3" in terminal.run(doctor)
@@ -170,8 +172,8 @@ def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:
 
 
 def test_a_node_gets_logins_and_rules(terminal: Terminal) -> None:
-    (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/logins.md"))
-    (authorize,), rules, (for_prometheus,) = map(commands, snippets("docs/acls.md"))
+    (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/guides/logins.md"))
+    (authorize,), rules, (for_prometheus,) = map(commands, snippets("docs/guides/acls.md"))
     terminal.run("\n".join(prepare))
     terminal.serve(f"env WALRUS_LISTEN= {serve.replace(':9092', ':0')} {authorize.partition('...')[2]}")
     output = terminal.run("\n".join([export, add_user, *rules, for_prometheus]))

@@ -9,7 +9,7 @@ from walrusmq.cli import main
 
 def test_each_command_prints_what_the_page_says(walrus, monkeypatch, capsys):
     monkeypatch.setenv("WALRUS_BOOTSTRAP", walrus.bootstrap_servers)
-    steps = "".join(snippets("docs/topics.md", "console")).split("$ walrusmq ")[1:]
+    steps = "".join(snippets("docs/guides/topics.md", "console")).split("$ walrusmq ")[1:]
     assert steps
     for step in steps:
         command, _, shown = step.partition("\n")

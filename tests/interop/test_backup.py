@@ -1,4 +1,4 @@
-"""Copying a data folder while its node is running, as docs/backup.md describes."""
+"""Copying a data folder while its node is running, as docs/guides/backup.md describes."""
 
 from __future__ import annotations
 

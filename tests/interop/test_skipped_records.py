@@ -21,7 +21,7 @@ from walrusmq.blocking import Admin, Consumer, Producer
 #: The first run of a toolchain's clients fetches and compiles them.
 pytestmark = [pytest.mark.slow, pytest.mark.posix("process groups"), pytest.mark.timeout(800)]
 
-GUIDE = Path(__file__).parents[2] / "docs" / "troubleshooting.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/troubleshooting.md"
 CLIENTS = ("confluent-kafka", "kafka-python", "kafkajs", "franz-go")
 #: The guide's bad record is at offset 42 of partition 1.
 VALUES = [*(f"good-{offset}" for offset in range(42)), "bad", "later"]

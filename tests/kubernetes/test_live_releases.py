@@ -244,7 +244,7 @@ def test_a_cluster_from_the_earlier_manifests_applies_the_generated_ones(release
 
 @pytest.mark.soak
 def test_the_commands_of_the_manual_install_a_working_broker(tmp_path: Path) -> None:
-    page = (CHART.parents[1] / "docs/kubernetes.md").read_text()
+    page = (CHART.parents[1] / "docs/guides/kubernetes.md").read_text()
     _, values, commands, *_ = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     (tmp_path / "values.yaml").write_text(values.replace("registry.example.com", "localhost").replace('"1"', "latest"))
     (tmp_path / "deploy").symlink_to(CHART.parent)

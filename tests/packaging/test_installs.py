@@ -227,7 +227,7 @@ def test_a_plain_install_works_with_plain_clients(clone: Path, tmp_path: Path) -
 
 @pytest.mark.soak
 def test_the_install_page_serves_with_uvx(source: Path, tmp_path: Path) -> None:
-    (command,) = (snippet for snippet in snippets("docs/install.md") if snippet.startswith("uvx"))
+    (command,) = (snippet for snippet in snippets("docs/guides/install.md") if snippet.startswith("uvx"))
     with closing(Terminal(shutil.copytree(source, tmp_path / "clone", symlinks=True))) as terminal:
         terminal.environment |= {"UV_PYTHON": sys.executable, "UV_CACHE_DIR": str(tmp_path / "cache")}
         terminal.serve(command)

@@ -183,7 +183,9 @@ async def test_a_worker_takes_one_record_at_a_time_from_three_leaders(walrus_clu
 
 
 def test_the_test_in_the_guide_passes(walrus: Broker) -> None:
-    source = (Path(__file__).parents[2] / "docs" / "queues.md").read_text().rpartition("```python")[2].split("```")[0]
+    source = (
+        (Path(__file__).parents[2] / "docs/guides/queues.md").read_text().rpartition("```python")[2].split("```")[0]
+    )
     names: dict[str, object] = {}
     exec(source, names)
     names["test_a_job_comes_again_when_its_lock_expires"](walrus)

@@ -1,6 +1,6 @@
 """A broker for your tests: a real one, in a child process that nothing the test patches can reach.
 
-``walrusmq.pytest_plugin`` has the fixtures ``walrus`` and ``walrus_cluster``, and ``docs/testing.md`` shows them.
+``walrusmq.pytest_plugin`` has the fixtures ``walrus`` and ``walrus_cluster``. ``docs/guides/testing.md`` shows them.
 
 ``broker`` and ``cluster`` are the public classes. Their common methods are in ``controls`` and ``waits``. They run in
 the test's process, which doesn't import the broker. ``arguments`` checks what a test passes, and ``results`` and

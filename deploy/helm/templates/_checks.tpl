@@ -10,7 +10,7 @@
 {{- if has $name $managed }}
 {{- fail (printf "config has %s, which the chart manages itself. Remove it." $key) }}
 {{- else if not (or (has $name $known) (hasPrefix "listener.name." $name)) }}
-{{- fail (printf "config has %s, which isn't a setting. docs/settings.md lists them." $key) }}
+{{- fail (printf "config has %s, which isn't a setting. docs/reference/settings.md lists them." $key) }}
 {{- else if and (ne $key $name) (hasKey $.Values.config $name) }}
 {{- fail (printf "config has %s, but also %s, perhaps as the chart's default. Use only the name with dots." $key $name) }}
 {{- end }}

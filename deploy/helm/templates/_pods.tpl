@@ -18,7 +18,7 @@ imagePullSecrets:
 
 {{- define "walrusmq.containerBasics" -}}
 {{- $image := .Values.image }}
-{{- $repository := required "Set image.repository to the image that you have built and pushed: see docs/kubernetes.md." $image.repository }}
+{{- $repository := required "Set image.repository to the image that you have built and pushed: see docs/guides/kubernetes.md." $image.repository }}
 {{- if regexMatch "[:@][^/]*$" $repository }}{{ fail "image.repository has a tag or a digest. Move that to image.tag or image.digest." }}{{ end -}}
 name: walrusmq
 image: "{{ $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag }}{{ end }}"

@@ -292,7 +292,7 @@ def test_a_setting_that_came_after_its_topics_records_is_named(
 def test_the_guides_example_is_true(
     source: Broker, target: Broker, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    guide = (Path(__file__).parents[3] / "docs" / "migrate.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/guides/migrate.md").read_text()
     command, printed = guide.partition("```console\n$ walrusmq ")[2].partition("```")[0].split("\n", 1)
     source.create_topic("orders", partitions=3)
 

@@ -74,7 +74,7 @@ class BitRot:
         self._world.faults.kill(machine, duration_us)
 
     def _has_proof(self, path: str) -> bool:
-        """Whether a wrong offset is detectable. It isn't in a compacted log from the object store (docs/limits.md)."""
+        """Whether a wrong offset is detectable. It isn't in a compacted log from the object store."""
         is_compacted = "-" in path.rpartition("/")[2]
         return not is_compacted or self._world.plan.local_retention_bytes is None
 

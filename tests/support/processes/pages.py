@@ -10,13 +10,13 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 PAGES = sorted(
-    [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"), *ROOT.glob("tests/*.md"), *ROOT.glob("tests/*/*.md")]
+    [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *ROOT.glob("tests/*.md"), *ROOT.glob("tests/*/*.md")]
 )
 LIMIT_S = 240
 
 
 def snippets(page: str, language: str = "sh") -> list[str]:
-    """The code blocks of a page, such as ``docs/backup.md``."""
+    """The code blocks of a page, such as ``docs/guides/backup.md``."""
     return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
 
 
@@ -71,4 +71,4 @@ class Terminal:
 
 def released_commits() -> list[str]:
     """The commits in the manual's table of releases, the oldest first."""
-    return re.findall(r"^\| [\d.]+ \| `(\w+)` \|", (ROOT / "docs" / "releases.md").read_text(), re.MULTILINE)
+    return re.findall(r"^\| [\d.]+ \| `(\w+)` \|", (ROOT / "docs/reference/releases.md").read_text(), re.MULTILINE)

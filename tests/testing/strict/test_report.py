@@ -87,8 +87,8 @@ def test_the_report_says_when_walrus_settings_had_no_effect(tmp_path):
 
 
 def test_the_guides_example_fails_with_the_switch_as_the_guide_shows(tmp_path):
-    (test,) = snippets("docs/green-tests.md", "python")
-    (shown,) = snippets("docs/green-tests.md", "console")
+    (test,) = snippets("docs/guides/green-tests.md", "python")
+    (shown,) = snippets("docs/guides/green-tests.md", "console")
     said = report(tmp_path, test, "--walrus-strict")
     assert "1 failed" in said
     assert "".join(shown.splitlines(keepends=True)[-2:]) in said

@@ -18,7 +18,7 @@ SERVERS = "controller.quorum.bootstrap.servers"
 INTERNAL_PORT = 9500
 JOIN_BY_HAND = (
     f"give each broker WALRUS_INTERNAL_LISTEN={ALL_INTERFACES}:{INTERNAL_PORT}, the same WALRUS_CLUSTER_SECRET and "
-    f"WALRUS_JOIN=OTHER:{INTERNAL_PORT},..., and one of them WALRUS_JOIN_OR_FOUND=true. See docs/from-kafka.md"
+    f"WALRUS_JOIN=OTHER:{INTERNAL_PORT},..., and one of them WALRUS_JOIN_OR_FOUND=true. See docs/guides/from-kafka.md"
 )
 CHOOSE = f"If this is the only broker, set WALRUS_JOIN_OR_FOUND=true. For a cluster, {JOIN_BY_HAND}"
 

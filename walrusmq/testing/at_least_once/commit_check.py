@@ -353,7 +353,7 @@ class CommitCheck:
         )
 
     def _unchecked(self, what: str) -> str:
-        link = "docs/at-least-once.md#if-nothing-was-checked"
+        link = "docs/guides/at-least-once.md#if-nothing-was-checked"
         return f"nothing was checked: the service of the group {self._name!r} {what}. See {link}"
 
 

@@ -13,12 +13,12 @@ from walrusmq.testing.crashes.status import SIGNAL_NAMES, Moment, Position, Stat
 
 SHOWN_INPUTS = 10
 SHOWN_LINES = 20
-DUPLICATES_LINK = "docs/at-least-once.md#check-for-duplicates"
-RULES_LINK = "docs/at-least-once.md#fix-your-service"
+DUPLICATES_LINK = "docs/guides/at-least-once.md#check-for-duplicates"
+RULES_LINK = "docs/guides/at-least-once.md#fix-your-service"
 REPEATS_FIX = Fix("store each result under a unique key, or use a transaction", DUPLICATES_LINK)
 SHUTDOWN_FIX = Fix(
     "don't commit unfinished records while shutting down, as in `finally`, or in close() with automatic commits",
-    "docs/at-least-once.md#shut-down-safely",
+    "docs/guides/at-least-once.md#shut-down-safely",
 )
 
 
@@ -47,7 +47,7 @@ class NoVerdict(Failure):
     """The test couldn't be carried out."""
 
     def __init__(self, reason: str) -> None:
-        link = "docs/at-least-once.md#if-the-test-is-inconclusive"
+        link = "docs/guides/at-least-once.md#if-the-test-is-inconclusive"
         super().__init__(f"the crash test has no verdict: {reason}. See {link}")
 
 
