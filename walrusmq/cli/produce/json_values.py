@@ -16,6 +16,8 @@ MAX_PARTS = 1_000_000
 """The most strings, items and fields in one record. Parsed, each takes up to a hundred times the room of its text."""
 SMALL_CHARACTERS = 1 << 20
 """An unfinished value is parsed again with each chunk up to this size, and then only when it has grown by half."""
+MAX_USUAL_GAP = 100
+"""Longer text between two values isn't remembered."""
 CUT_TOKEN_CHARACTERS = 12
 """An error this close to the end of a chunk may only be a cut word, number or escape."""
 
@@ -23,7 +25,6 @@ _STRING = r'"(?:[^"\\]++|\\.)*+"?'
 _PART = re.compile(_STRING + r"|[,\[{]")
 _STRING_OR_BLANKS = re.compile(rf"({_STRING})|[ \t\r\n]+")
 _BLANKS = re.compile("[ \t\r\n\ufeff]*")  # each of several joined files may have a byte order mark
-_GAP_BEFORE_OBJECT = re.compile(r"[ \t\r\n]*+(,?)[ \t\r\n]*+(?=\{)")
 _CUT_NUMBER = re.compile(r"[0-9.eE+-]*\Z")
 
 
@@ -119,18 +120,20 @@ class JsonSplitter:
         at = self._skip_marks(text, 0)
 
         is_item = self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM)
-        comma = "," if is_item else ""
+        usual_gap = ",{" if is_item else "\n{"  # up to the next object. Most files repeat it exactly
         before, after = (_Place.NEXT_ITEM, _Place.AFTER_ITEM) if is_item else (_Place.BETWEEN_VALUES,) * 2
         while at < len(text) and (found := self._value_at(text, at, is_last)):
             content, end = found
             yield text[at:end], content
 
-            if (gap := _GAP_BEFORE_OBJECT.match(text, end)) and gap[1] == comma:
+            if text.startswith(usual_gap, end):
                 self._place = before
-                at = self._at = gap.end()
+                at = self._at = end + len(usual_gap) - 1
             else:
                 self._place = after
                 at = self._skip_marks(text, end)
+                if at - end <= MAX_USUAL_GAP and text.startswith("{", at):
+                    usual_gap = text[end : at + 1]
 
         self._hold(text[at:])
         if is_last and self._place in (_Place.FIRST_ITEM, _Place.NEXT_ITEM, _Place.AFTER_ITEM):
