@@ -77,6 +77,6 @@ class ClusterSecret:
                 why = f"these nodes are down, older, unprotected or another user's: {', '.join(map(str, unproven))}"
             logger.warning(
                 "users of this machine can still pose as a member at internal.listen, because %s. "
-                "See docs/guides/logins.md",
+                "See docs/reference/security.md#the-generated-cluster-secret",
                 why,
             )

@@ -114,7 +114,7 @@ def refuse_ignored_checks(settings: Settings, protection: Protection) -> None:
             if matters and settings.without_effect.get(name, "").strip() not in ("", *usual):
                 raise SettingError(
                     f"{name} ({settings.origin(name)}) names a Java class that checks clients, which can't run here: "
-                    "remove it if the checks in docs/guides/logins.md are enough"
+                    "remove it if the checks in docs/reference/security.md are enough"
                 )
 
 

@@ -1,4 +1,4 @@
-"""A node stays under the memory ceilings that docs/guides/production.md states."""
+"""A node stays under the memory ceilings that docs/reference/deployment.md states."""
 
 from __future__ import annotations
 

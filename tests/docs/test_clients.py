@@ -6,6 +6,8 @@ import ast
 import asyncio
 import inspect
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -15,13 +17,17 @@ from walrusmq.testing import Broker
 
 DOCS = Path(__file__).parents[2] / "docs/guides"
 PAGES = ["quick-start.md", "clients.md", "from-aiokafka.md", "integrations.md", "queues.md"]
+CONTINUATIONS = {"clients.md": "../reference/python-clients.md"}
+"""The snippets of these reference pages continue those of a guide."""
 NEED_AN_AUTHORIZER = {"create_acls", "delete_acls", "list_acls"}
 """The examples run on a broker that has none."""
 
 
 def snippets(page: str) -> list[tuple[str, str]]:
     """Each block of Python, with the output that follows it."""
-    return re.findall(r"```python\n(.*?)```\n(?:\n```text\n(.*?)```)?", (DOCS / page).read_text(), re.DOTALL)
+    text = (DOCS / page).read_text()
+    found = re.findall(r"```python\n(.*?)```\n(?:\n```text\n(.*?)```)?", text, re.DOTALL)
+    return found + snippets(CONTINUATIONS[page]) if page in CONTINUATIONS else found
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -33,6 +39,36 @@ def test_the_snippets_print_what_the_page_says(page: str, walrus: Broker, capsys
         if coroutine := eval(compile(source, page, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names):
             asyncio.run(coroutine)
         assert capsys.readouterr().out == printed
+
+
+FAILING_DATABASE = """
+attempts = 0
+
+
+async def insert(orders):
+    global attempts
+    attempts += 1
+    if attempts == 1:
+        signal.raise_signal(signal.SIGTERM)
+        raise ConnectionError
+
+    print(*(order.value.decode() for order in orders))
+
+
+asyncio.run(load(insert))
+"""
+
+
+@pytest.mark.medium
+@pytest.mark.posix("handles SIGTERM in the event loop")
+def test_the_bulk_loader_inserts_and_commits_its_batch_if_sigterm_comes_during_an_outage(walrus: Broker) -> None:
+    (loader,) = (source for source, _ in snippets("clients.md") if "def load(" in source)
+    program = loader.replace("localhost:9092", walrus.bootstrap_servers) + FAILING_DATABASE
+    walrus.send("orders", "tea")
+    walrus.send("orders", "milk")
+
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60) == "tea milk\n"
+    assert walrus.groups["loader"].offsets == {("orders", 0): 2}
 
 
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Delivery", "Producer", "Record"])

@@ -15,7 +15,7 @@ from support.processes.pages import ROOT, Terminal, commands, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-FOUND, ROLL_OVER, DRAIN, MOVE, RECOVER = map(commands, snippets("docs/guides/clusters.md"))
+FOUND, SET, ROLL_OVER, DRAIN, MOVE, RECOVER = map(commands, snippets("docs/guides/clusters.md"))
 
 
 @pytest.fixture
@@ -26,18 +26,20 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
 
 @pytest.fixture
 def cluster(terminal: Terminal) -> Terminal:
-    """The two nodes from the top of the page, and a third."""
-    first, second, nodes = FOUND
+    """The three nodes from the top of the page."""
+    first, second, third, nodes = FOUND
     terminal.serve(first)
     (founder,) = json.loads(terminal.run(f"{nodes} --json"))["nodes"]
-    second = second.replace("9192", "0").replace("127.0.0.1:9093", founder["internal_listen"])
-    terminal.serve(second)
-    terminal.serve(second.replace("two", "three"))
+    for joiner in second.replace("9192", "0"), third.replace("9292", "0"):
+        terminal.serve(joiner.replace("127.0.0.1:9093", founder["internal_listen"]))
     terminal.run("walrusmq produce logs hello")
     return terminal
 
 
-def test_a_cluster_rolls_over_drains_and_shrinks(cluster: Terminal) -> None:
+def test_a_cluster_changes_a_setting_rolls_over_drains_and_shrinks(cluster: Terminal) -> None:
+    cluster.run("\n".join(SET))
+    assert "retention: 30d" in cluster.run("walrusmq topics describe logs 2>&1")
+
     assert "node 3 leads" in cluster.run("\n".join(ROLL_OVER))
     assert "node 2 leads nothing" in cluster.run("\n".join(DRAIN))
     (remove, *_, removed), _ = map(commands, snippets("docs/guides/clusters.md", "console"))
@@ -78,6 +80,30 @@ def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
     terminal.environment |= dict(line.split("=") for line in file.splitlines() if not line.startswith("#"))
     settings = json.loads(terminal.run("walrusmq config --json"))
     assert settings["join"]["value"] == "node-1.example.com:9093,node-3.example.com:9093"
+
+
+def test_the_settings_file_for_three_machines_is_valid(terminal: Terminal, tmp_path: Path) -> None:
+    (file,) = snippets("docs/guides/clusters.md", "toml")
+    (tmp_path / "walrus.toml").write_text(file)
+    settings = json.loads(terminal.run("walrusmq config walrus.toml --json"))
+    assert settings["join"]["value"] == "node-2.example.com:9093,node-3.example.com:9093"
+    assert settings["join.or.found"]["value"] == "true"
+
+
+def test_the_single_commands_of_the_guides_run(terminal: Terminal) -> None:
+    (create,) = snippets("docs/guides/object-store.md")
+    (list_topics,) = snippets("docs/guides/from-kafka.md")
+    (reset,) = snippets("docs/guides/consumer-groups.md")
+    address = free_address()
+    terminal.environment |= {"WALRUS_INTERNAL_LISTEN": "0", "WALRUS_HTTP_LISTEN": "0", "WALRUS_BOOTSTRAP": address}
+    terminal.serve(f"walrusmq serve --listen {address}")
+
+    terminal.run(create)
+    assert terminal.run(list_topics.replace("localhost:9092", address)) == "clicks\n"
+
+    terminal.run("walrusmq produce clicks one; walrusmq consume clicks --group billing")
+    terminal.run(reset)
+    assert terminal.run("walrusmq consume clicks --group billing") == "one\n"
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:

@@ -18,7 +18,7 @@ UNIT = Path(__file__).parents[2] / "deploy" / "systemd" / "walrusmq.service"
 def test_systemd_has_no_complaints(tmp_path: Path) -> None:
     copy = tmp_path / UNIT.name
     copy.write_text(UNIT.read_text().replace("/opt/walrusmq/bin/walrusmq", f'"{sys.executable}" -m walrusmq'))
-    manual = (UNIT.parents[2] / "docs/guides/containers.md").read_text()
+    manual = (UNIT.parents[2] / "docs/reference/deployment.md").read_text()
     copy.write_text(copy.read_text() + manual.split("```systemd\n")[1].partition("```")[0])
     done = subprocess.run(["systemd-analyze", "verify", copy], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -42,7 +42,7 @@ def run_program(words: Sequence[str]) -> None:
     if shutil.which(words[0]) or re.search(r"/|\.sh\Z|kafka", words[0]):
         raise click.UsageError(
             f"this image can't run {words[0]!r}: remove the service's `command:`, and give what it sets up as KAFKA_* "
-            "variables. See docs/guides/from-kafka.md"
+            "variables. See docs/reference/kafka-images.md"
         )
 
 

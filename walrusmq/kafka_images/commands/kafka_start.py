@@ -42,7 +42,7 @@ TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Script lines that would secure Kafka but have no effect here, each with advice. A line must match all its patterns.
 _IGNORED_SECURITY = {
     (re.compile(r"\bkafka-acls\b(?!.*--bootstrap-server)"),): (
-        "calls kafka-acls without --bootstrap-server, which this image needs. See docs/guides/from-kafka.md"
+        "calls kafka-acls without --bootstrap-server, which this image needs. See docs/reference/kafka-images.md"
     ),
     (re.compile(r"\brpk\s+(?:acl|security)\b|\bconfig\s+set\s.{0,200}(?:sasl|_tls|authorization|authentication)"),): (
         "sets up Redpanda's security with rpk, which this image can't: use WALRUS_* variables, "
@@ -54,7 +54,7 @@ _IGNORED_SECURITY = {
         re.compile(r"(?i)sasl|ssl|scram|jaas|authorizer"),
     ): (
         "edits a script of Kafka's image, whose lines this image doesn't have: remove it, and give what it sets up as "
-        "KAFKA_* variables. See docs/guides/from-kafka.md"
+        "KAFKA_* variables. See docs/reference/kafka-images.md"
     ),
 }
 _SCRAM = re.compile(r"(SCRAM-SHA-[0-9]{3})=\[(.*)\]", re.DOTALL)

@@ -155,7 +155,7 @@ def main(words: Sequence[str]) -> int:
     name = os.path.basename(words[0]).removesuffix(".sh")
     if name not in TOOLS:
         tell(
-            f"{name}: this is WalrusMQ, which lacks this tool: remove that line. See docs/guides/from-kafka.md",
+            f"{name}: this is WalrusMQ, which lacks this tool: remove that line. See docs/reference/kafka-images.md",
             err=True,
         )
         return 2

@@ -38,7 +38,7 @@ def redpanda() -> None:
 @redpanda.command("start", context_settings={"ignore_unknown_options": True})
 @click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[FLAG]...")
 def start(words: tuple[str, ...]) -> int:
-    """Run a broker with Redpanda's flags. This is WalrusMQ: see docs/guides/from-kafka.md."""
+    """Run a broker with Redpanda's flags. This is WalrusMQ: see docs/reference/kafka-images.md."""
     from walrusmq.kafka_images.settings.redpanda_start import VARIABLE
 
     return serve_with(VARIABLE, " ".join(words))

@@ -19,7 +19,7 @@ WITH_VARIABLES = "--with-variables"
 SAMPLE_NAME = "walrus.sample"
 SAMPLE = f"{SAMPLE_NAME}=This line stands for the KAFKA_* variables. Lines after it win over them.\n"
 SAMPLES_FOLDER = "/opt/kafka/samples"
-USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/guides/from-kafka.md"
+USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/reference/kafka-images.md"
 
 
 class StartLine(NamedTuple):
