@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from support.processes.broker_process import free_address
 from support.processes.pages import ROOT, Terminal, commands, snippets
+from support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -136,8 +137,10 @@ def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal,
     terminal.serve(serve_live)
     terminal.run("walrusmq produce orders tea milk; walrusmq consume orders --group billing --max 1")
     terminal.close()  # which takes a snapshot
-    snapshot = max(store.glob("*/snapshots/*"))
+    of_the_stop = max(store.glob("*/snapshots/*"))
     terminal.serve(serve_live)
+    eventually(lambda: not of_the_stop.exists())  # the restarted node's own snapshot replaces it
+    snapshot = max(store.glob("*/snapshots/*"))
     terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
 
     recipe = snippets("docs/guides/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
