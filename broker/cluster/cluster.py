@@ -163,7 +163,8 @@ class Cluster:
         self._has_log = True
 
         if self._multi_node is None and log.is_alone:
-            if join and not self._parts.settings.join_or_found:
+            is_rescue = self._parts.me.restored_from and self._parts.settings.rescued_cluster_id
+            if join and not (self._parts.settings.join_or_found or is_rescue):
                 raise OwnCluster(
                     f"{folder} belongs to a node that founded a cluster of its own, {self._parts.me.cluster_id}: to "
                     "join another one, start with an empty data.dir; to keep this one, leave join out"

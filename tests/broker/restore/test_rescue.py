@@ -32,6 +32,16 @@ async def test_a_node_that_restores_one_snapshot_does_not_join_its_cluster_but_o
         assert list(live.image.nodes) == [1]
 
 
+async def test_such_a_node_starts_again_with_the_same_settings(tmp_path):
+    async with old_node(tmp_path) as live:
+        given = rescue_settings(tmp_path, await next_snapshot(live))
+        for _ in range(2):
+            async with restored_node(tmp_path, join=address_of(live), **given) as rescue:
+                assert await values(rescue) == [b"a", b"b"]
+
+        assert list(live.image.nodes) == [1]
+
+
 async def test_a_service_file_that_names_the_clusters_own_folder_still_joins_it(tmp_path):
     async with old_node(tmp_path) as live:
         snapshots = f"{url_of(tmp_path)}/{(await next_snapshot(live)).folder}/snapshots"
