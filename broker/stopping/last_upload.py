@@ -93,8 +93,8 @@ class Unstored:
 
 
 def listed(names: Iterable[str]) -> list[str]:
-    """Sort the names, and cut them to the size that a request or a snapshot may have."""
-    ordered = sorted(names)
+    """Sort the names, and cut them to the size that a request or a snapshot may have. Users' topics come first."""
+    ordered = sorted(names, key=lambda name: (name.startswith("_"), name))
     return ordered if len(ordered) <= MAX_LISTED else [*ordered[:MAX_LISTED], MORE]
 
 
@@ -171,7 +171,11 @@ class LastUpload:
 
         missing = await self._find_unrestorable() if self._missing is None else self._missing
         if self._missing is None:
-            logger.warning("this node stops without a last snapshot in the object store: %s", self._failure)
+            logger.warning(
+                "this node stops without a last snapshot in the object store: %s. A restore would lack the latest "
+                "changes of topics, settings and users",
+                self._failure,
+            )
         if missing:
             names = first_few(missing, MAX_LOGGED)
             logger.error("keep the disks: a restore from the object store may lack the latest records of %s", names)
