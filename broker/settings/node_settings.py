@@ -132,6 +132,12 @@ class Settings(
             raise TypeError(f"Settings() got an unexpected keyword argument {next(iter(values))!r}")
 
     @classmethod
+    def check_each(cls, given: Mapping[str, str], file: str) -> None:
+        """Raise a SettingError that names this file, if a name or a value is wrong in itself."""
+        settings = cls(file=file)
+        settings._set_all(given.items(), Source.FILE)
+
+    @classmethod
     def load(
         cls,
         given: Mapping[str, object] | None = None,

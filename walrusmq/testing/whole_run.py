@@ -96,9 +96,22 @@ def _set_up_project(config: pytest.Config, cleanup: ExitStack, *, is_strict: boo
             "use the mark walrus, or walrus_settings"
         )
 
+    if settings:
+        _check_defaults(config, settings)
+
     patch = cleanup.enter_context(pytest.MonkeyPatch.context())
     patch.setattr(PROJECT, "is_strict", is_strict)
     patch.setattr(PROJECT, "settings", settings)
+
+
+def _check_defaults(config: pytest.Config, settings: Mapping[str, str]) -> None:
+    """Refuse a typo once, and not in each test."""
+    from walrusmq.broker.settings import SettingError, Settings
+
+    try:
+        Settings.check_each(settings, f"{config.inipath or 'of pytest'}, option walrus_defaults")
+    except SettingError as error:
+        raise pytest.UsageError(str(error)) from None
 
 
 def _replace_docker(config: pytest.Config, cleanup: ExitStack) -> None:

@@ -79,6 +79,11 @@ def test_a_project_gives_settings_to_all_its_brokers(tmp_path):
     assert "3 passed" in report(tmp_path, PARTITIONS, ini="walrus_defaults = num.partitions=3")
     assert "walrus_defaults can't have users" in report(tmp_path, PARTITIONS, ini="walrus_defaults = users=a:b")
 
+    for typo in ("num.partitons=3", "num.partitions=three"):
+        said = report(tmp_path, PARTITIONS, ini=f"walrus_defaults = {typo}")
+        assert said.startswith("ERROR")
+        assert "walrus_defaults" in said
+
 
 def test_the_report_says_when_walrus_settings_had_no_effect(tmp_path):
     ini = "walrus_settings = num.partitions=3"

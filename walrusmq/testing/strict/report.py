@@ -14,9 +14,10 @@ if TYPE_CHECKING:
 REMARKS = "walrus_remarks"
 """The ini option, and the attribute of a report. xdist sends a report's attributes along."""
 SWITCH = (
-    "These tests may pass here and fail on Kafka. `pytest --walrus-strict` makes them fail here too. "
+    "These tests may pass here and fail on Kafka. `pytest --walrus-strict` gives the broker Kafka's ways. "
     f"To hide this, set {REMARKS} = false"
 )
+ADVICE = "If the test passes without the switch, its code relies on something that Kafka doesn't promise."
 UNUSED_SETTINGS = (
     "walrus_settings had no effect, because it applies only to walrus_session and --walrus-port. "
     "walrus_defaults applies to all test brokers"
@@ -36,7 +37,7 @@ def add_notes(report: pytest.TestReport) -> None:
     if remarks := [[note.kind, note.text] for note in notes if note.is_remark]:
         setattr(report, REMARKS, remarks)
     if report.failed and _effects:
-        report.sections.append(("walrus strict", f"{HEADING}\n{list_effects(_effects)}"))
+        report.sections.append(("walrus strict", f"{HEADING}\n{list_effects(_effects)}\n{ADVICE}"))
 
 
 def write_summary(terminal: Any, reports: Sequence[Any]) -> None:
