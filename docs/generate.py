@@ -205,8 +205,9 @@ def command_parts(context: click.Context, connection: list[tuple[str, str]]) -> 
         yield "It accepts the [connection flags](#connection-flags).\n"
     if isinstance(command, SettingsCommand):
         yield "It accepts each [setting](settings.md) `x.y.z` as the flag `--x-y-z`.\n"
-    elif command.epilog:
-        yield help_as_markdown(command.epilog) + "\n"
+    else:
+        for text in filter(None, (command.epilog, getattr(command, "details", ""))):
+            yield help_as_markdown(text) + "\n"
     if rows:
         yield table(("flag", "meaning"), rows)
     if examples := getattr(command, "examples", ""):

@@ -73,24 +73,23 @@ class Conflict(NamedTuple):
         return f"{BOOTSTRAP_VARIABLE} names {self.in_variable}, but {self.path} names {self.in_file}"
 
 
-def bootstrap_option(function: Callable[..., Any], *other_flags: str) -> Callable[..., Any]:
+def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add ``--bootstrap``. The command receives the addresses as one string, which also carries the login and TLS."""
-    return _add_options(function, other_flags, on_conflict=_warn_of_conflict)
+    return _add_options(function, on_conflict=_warn_of_conflict)
 
 
 def destructive_bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add ``--bootstrap`` to a command that deletes, skips or overwrites. It refuses to guess between two clusters."""
-    return _add_options(function, (), on_conflict=_refuse_other_cluster)
+    return _add_options(function, on_conflict=_refuse_other_cluster)
 
 
-def _add_options(
-    function: Callable[..., Any], other_flags: tuple[str, ...], on_conflict: Callable[[Conflict], None]
-) -> Callable[..., Any]:
+def _add_options(function: Callable[..., Any], on_conflict: Callable[[Conflict], None]) -> Callable[..., Any]:
     for flag, details in reversed(SECURITY_OPTIONS.items()):
         function = click.option(
             flag,
             cls=Option,
             section="Login and TLS",
+            is_rare=True,
             is_eager=True,
             expose_value=False,
             callback=_store_in_context,
@@ -100,7 +99,7 @@ def _add_options(
     return click.option(
         "-b",
         "--bootstrap",
-        *other_flags,
+        "--bootstrap-server",
         envvar=BOOTSTRAP_VARIABLE,
         callback=partial(_resolve_bootstrap, on_conflict),
         metavar="HOST:PORT,...",
@@ -122,7 +121,7 @@ def named_cluster_options(name: str, role: str) -> Callable[[Callable[..., Any]]
     def add(function: Callable[..., Any]) -> Callable[..., Any]:
         for flag, details in reversed(SECURITY_OPTIONS.items()):
             without_variable = {**details, "envvar": None, "help": details["help"].partition(" Default: ")[0]}
-            function = click.option(f"--{name}{flag[1:]}", **shared, **without_variable)(function)
+            function = click.option(f"--{name}{flag[1:]}", is_rare=True, **shared, **without_variable)(function)
         return click.option(f"--{name}", f"{name}_servers", metavar="HOST:PORT,...", help=meaning, **shared)(function)
 
     return add

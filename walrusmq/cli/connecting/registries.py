@@ -39,7 +39,8 @@ def registry_options(default: str) -> Callable[[Callable[..., Any]], Callable[..
     def add(function: Callable[..., Any]) -> Callable[..., Any]:
         for flag, (metavar, meaning) in reversed(options.items()):
             shared: dict[str, Any] = {"cls": Option, "expose_value": False, "callback": _store_in_context}
-            function = click.option(flag, section="Schema registry", metavar=metavar, help=meaning, **shared)(function)
+            shared |= {"section": "Schema registry", "is_rare": flag in _OPTIONS}
+            function = click.option(flag, metavar=metavar, help=meaning, **shared)(function)
         return function
 
     return add

@@ -84,13 +84,14 @@ class Option(click.Option):
 
 
 class Command(click.Command):
-    """A command whose help has sections and examples."""
+    """A command whose help has sections and examples. ``details`` are paragraphs that only ``--help-all`` shows."""
 
     context_class = Context
 
-    def __init__(self, *arguments: Any, examples: str = "", **more: Any) -> None:
+    def __init__(self, *arguments: Any, examples: str = "", details: str = "", **more: Any) -> None:
         super().__init__(*arguments, **more)
         self.examples = examples
+        self.details = details
         self.has_rare_options = any(getattr(parameter, "is_rare", False) for parameter in self.params)
         if self.has_rare_options:
             self.params.append(_help_all())
@@ -141,6 +142,8 @@ class Command(click.Command):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         _write_paragraphs(formatter, self.epilog)
+        if SHOWS_ALL in ctx.meta:
+            _write_paragraphs(formatter, self.details)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         sections: dict[str, list[tuple[str, str]]] = {}
@@ -373,6 +376,5 @@ def _help_all() -> click.Option:
             click.echo(ctx.get_help(), color=ctx.color)
             ctx.exit()
 
-    return click.Option(
-        ["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=show, help="Show all settings."
-    )
+    meaning = "Show all options, also those for logins and TLS."
+    return click.Option(["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=show, help=meaning)

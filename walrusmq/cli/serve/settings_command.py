@@ -86,7 +86,7 @@ class SettingsCommand(Command):
         file = Option(
             ["--config"], metavar="FILE", help="A TOML file, or Kafka's server.properties.", section="Settings"
         )
-        super().__init__(*arguments, params=[*(params or []), *_setting_options(), file], **more)
+        super().__init__(*arguments, params=[*(params or []), *_setting_options(), file], details=SPELLINGS, **more)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """A settings file may be named without ``--config``, as for Kafka's start script."""
@@ -124,10 +124,6 @@ class SettingsCommand(Command):
     def get_help(self, ctx: click.Context) -> str:
         ctx.meta.pop(TYPED_WORDS, None)
         return super().get_help(ctx)
-
-    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        self.epilog = SPELLINGS if SHOWS_ALL in ctx.meta else None
-        super().format_epilog(ctx, formatter)
 
     def invoke(self, ctx: click.Context) -> Any:
         system.raise_file_limit()  # before loading, since the default of max.open.files depends on the limit

@@ -121,7 +121,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
 @click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Default: the broker's num.partitions.")
 @replicas_option("Default: the broker's default.replication.factor, or auto.")
 @config_option
-@click.option("--if-missing", is_flag=True, help="Do nothing if the topic exists.")
+@click.option("--if-missing", "--if-not-exists", is_flag=True, help="Do nothing if the topic exists.")
 @json_option
 @bootstrap_option
 async def create(

@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 import click
 from click.exceptions import Exit
@@ -32,12 +31,8 @@ CONNECT_TIMEOUT_S = 10.0
 RETRY_S = 0.5
 
 
-def _server_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    return bootstrap_option(function, "--bootstrap-server")
-
-
 @click.command("kafka-broker-api-versions", cls=StandIn)
-@_server_option
+@bootstrap_option
 async def kafka_broker_api_versions(bootstrap: Servers) -> None:
     """Print the brokers. This is WalrusMQ's stand-in for health checks: it leaves the versions out."""
     from walrusmq.client.admin.admin import Admin
@@ -53,7 +48,7 @@ def kafka_cluster() -> None:
 
 
 @kafka_cluster.command("cluster-id")
-@_server_option
+@bootstrap_option
 async def cluster_id(bootstrap: Servers) -> None:
     """Print the cluster's id."""
     from walrusmq.client.admin.admin import Admin
@@ -65,7 +60,7 @@ async def cluster_id(bootstrap: Servers) -> None:
 @click.command("kafka-metadata-quorum", cls=StandIn)
 @click.argument("action", type=click.Choice(["describe"]))
 @click.option("--status", is_flag=True, required=True)
-@_server_option
+@bootstrap_option
 async def kafka_metadata_quorum(action: str, status: bool, bootstrap: Servers) -> None:
     """Print the state of the metadata log. This is WalrusMQ's stand-in for health checks."""
     from walrusmq.client.admin.admin import Admin
@@ -101,7 +96,7 @@ def cub() -> None:
 @cub.command("kafka-ready")
 @click.argument("brokers", type=click.IntRange(1))
 @click.argument("timeout_s", type=click.IntRange(1, 86_400), metavar="SECONDS")
-@_server_option
+@bootstrap_option
 async def kafka_ready(brokers: int, timeout_s: int, bootstrap: Servers) -> None:
     """Wait until the cluster has that many brokers."""
     from walrusmq.client.admin.admin import Admin
