@@ -114,6 +114,35 @@ def test_the_short_help_lists_common_settings_and_points_to_help_all(capsys: pyt
     assert "--max-groups-bytes" not in out
 
 
+@pytest.mark.parametrize(
+    ("words", "usual", "rare"),
+    [
+        ("produce", ["--input", "--file", "--json"], ["--delimiter", "--registry-user", "--tls-ca", "column_1"]),
+        ("consume", ["--follow", "--group", "--find"], ["--rack", "--registry-user", "--tls-ca", "10,000"]),
+        ("topics list", ["--bootstrap"], ["--user", "--tls-ca"]),
+        ("schemas list", ["--schema-registry"], ["--registry-user"]),
+        ("copy", ["--from", "--to"], ["--from-user", "--to-tls-ca"]),
+    ],
+)
+def test_rare_options_and_rules_are_one_flag_away(
+    words: str, usual: list[str], rare: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main([*words.split(), "--help"]) == 0
+    short = capsys.readouterr().out
+    assert main([*words.split(), "--help-all"]) == 0
+    whole = capsys.readouterr().out
+
+    listed = ["--help-all", *usual, *rare]
+    assert [each for each in listed if each in short] == ["--help-all", *usual]
+    assert [each for each in listed if each in whole] == listed
+
+
+def test_kafkas_spellings_of_two_options_are_accepted(walrus, capsys: pytest.CaptureFixture[str]) -> None:
+    create = ["topics", "create", "orders", "--if-not-exists", "--bootstrap-server", walrus.bootstrap_servers]
+    assert [main(create), main(create)] == [0, 0]
+    assert capsys.readouterr() == ("created orders with 1 partition\n", "orders already exists\n")
+
+
 @pytest.mark.parametrize("name", COMMANDS)
 def test_the_help_of_a_command_starts_with_its_summary_from_the_list(name: str) -> None:
     command = commands.get_command(click.Context(commands), name)

@@ -44,6 +44,7 @@ def test_each_command_prints_what_the_page_says(tmp_path: Path) -> None:
         for command, _, printed in steps:
             done = subprocess.run(
                 ["bash", "-c", command],
+                cwd=tmp_path,
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,

@@ -22,7 +22,7 @@ from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_ter
 from walrusmq.cli.consume.share_worker import consume_shared
 from walrusmq.cli.consume.time_window import LOOK_AHEAD_OFFSETS, TimeWindow
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, Option, command, listed, report, tell
+from walrusmq.cli.parsing.commands import Failed, Option, command, listed, rare_option, report, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.cli.parsing.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.records.record_schemas import DecodingLine
@@ -56,6 +56,16 @@ MAX_EXAMPLE_BYTES = 40
 MAX_OFFSET = 2**63 - 1
 BEGIN = "Where to begin"
 OUTPUT = "What to print"
+DETAILS = """
+--key and --header match exactly, and `--header NAME` matches any value. --find searches as the overview page does. All
+three fetch every record. Neither they nor --until work with a group.
+
+Times are local by default. Timestamps may be out of order, so --until stops a partition after 10,000 newer records in a
+row, and says so. With --last, it stops at the first.
+
+If some records are unavailable, the command prints the rest and exits with 1. With --follow or --group, it never skips
+records.
+"""
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
     walrusmq consume orders --follow --since 10m     # the last ten minutes, then new records
@@ -120,7 +130,7 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
         raise click.BadParameter(str(error)) from None
 
 
-@command("consume", examples=EXAMPLES)
+@command("consume", examples=EXAMPLES, details=DETAILS)
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
@@ -133,15 +143,16 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     callback=_group,
     help="Read as a member of this share group, and acknowledge the printed records.",
 )
-@click.option("--rack", callback=_check_rack, metavar="NAME", help="Read from the replicas in this rack or zone.")
-@click.option(
+@rare_option("--rack", callback=_check_rack, metavar="NAME", help="Read from the replicas in this rack or zone.")
+@rare_option(
     "--from-beginning",
-    cls=Option,
     section=BEGIN,
     is_flag=True,
     help="Start at the oldest record. This is the default, except for a new share group.",
 )
-@click.option("--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Such as {MOMENTS}.")
+@click.option(
+    "--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Start at a time, such as {MOMENTS}."
+)
 @click.option(
     "--last",
     cls=Option,
@@ -177,20 +188,18 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     help="Print only the records with this text in their key, value or headers, in any case.",
 )
 @click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with this key, as it is printed.")
-@click.option(
+@rare_option(
     "-H",
     "--header",
     "headers",
-    cls=Option,
     section=OUTPUT,
     multiple=True,
     callback=_headers,
     metavar="NAME[=VALUE]",
     help="Print only the records with this header. If repeated, all must match.",
 )
-@click.option(
+@rare_option(
     "--uncommitted",
-    cls=Option,
     section=OUTPUT,
     is_flag=True,
     help="Also print the records of open and aborted transactions.",
@@ -212,9 +221,8 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     callback=_line,
     help=f"A template. Put fields in braces: {', '.join(FIELDS)}. kcat's %k and %s work too.",
 )
-@click.option(
+@rare_option(
     "--decode/--raw",
-    cls=Option,
     section=OUTPUT,
     default=None,
     help="Decode records that name a schema. This is the default if the cluster has a registry and --json is off.",

@@ -182,6 +182,11 @@ def command(name: str, **more: Any) -> Callable[[Callable[..., Any]], Command]:
     return click.command(name, cls=Command, **more)
 
 
+def rare_option(*names: str, **more: Any) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Like `click.option`, for an option that only ``--help-all`` shows."""
+    return click.option(*names, cls=Option, is_rare=True, **more)
+
+
 def json_option(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add ``--json``. The command receives it as ``as_json``."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)

@@ -14,7 +14,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, registry_options
 from walrusmq.cli.consume.record_lines import unescaped
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, command, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, command, rare_option, show_result, tell
 from walrusmq.cli.parsing.paths import ExpandedFile
 from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import Deliveries, sending
@@ -33,6 +33,20 @@ from walrusmq.runtime.text.plurals import counted
 if TYPE_CHECKING:
     from walrusmq.client import Admin
 
+DETAILS = """
+In CSV, the delimiter is detected, and a title above the header is skipped. If the first column has no name, it becomes
+`column_1`, and a second `price` becomes `price_2`. Rows with only empty cells are skipped, with a notice. For a file
+without a header, add `--header-line 0`.
+
+Cells stay text, unless --schema gives their types. An empty cell is then null, or the field's default. `NA` is null,
+except in text. `--rename-column 'Unit Price=unit_price'` or `--columns id,unit_price` renames columns to match the
+schema. A JSON Schema's `date` and `date-time` cells are converted only with --date-format or --time-zone.
+
+An option that contradicts the file is refused, and the error names the remedy. For example, --columns replaces the
+header, so it needs --header-line if the first line could also be a row.
+
+With --format, --json only prints JSON, and the input isn't read as a dump.
+"""
 EXAMPLES = """
     walrusmq produce orders 'first order'              # one record
     walrusmq produce orders -i lines.txt               # a record for each line
@@ -63,7 +77,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
     return text
 
 
-@command("produce", examples=EXAMPLES)
+@command("produce", examples=EXAMPLES, details=DETAILS)
 @click.argument("topic")
 @click.argument("values", metavar="[VALUE]...", nargs=-1)
 @click.option("-k", "--key", help="The key for every record.")
@@ -80,6 +94,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
     metavar="FILE",
     help="Many records: send each line, row or JSON value of this file. May be gzip.",
 )
+@click.option("--file", type=ExpandedFile("rb"), metavar="FILE", help="One record: send this whole file as its value.")
 @click.option(
     "--format",
     "chosen_format",
@@ -87,31 +102,30 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
     help="The input's format. json takes an array apart. Default: by the file's name, or lines.",
 )
 @click.option("--key-field", "--key-column", metavar="NAME", help="The JSON field or CSV column with the key.")
-@click.option("--encoding", callback=_encoding, metavar="NAME", help="The input's encoding, such as cp1252.")
+@rare_option("--encoding", callback=_encoding, metavar="NAME", help="The input's encoding, such as cp1252.")
 @csv_options
-@click.option("--file", type=ExpandedFile("rb"), help="One record: send this whole file as its value.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option(
     "--json",
     "as_json",
     is_flag=True,
-    help="The input is a dump of a topic, unless --format is given. For other JSON, use --format json. Prints JSON.",
+    help="Read a dump of a topic, as consume writes it, and print JSON. For other JSON, use --format json.",
 )
-@click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
-@click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
-@click.option(
+@rare_option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
+@rare_option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
+@rare_option(
     "--missing-value",
     type=click.Choice(("tombstone", "empty")),
     help="How to send a record that has no value in a dump from rpk.",
 )
-@click.option(
+@rare_option(
     "--compression",
     type=click.Choice(CODECS, case_sensitive=False),
     default="lz4",
     help="The compression codec. snappy and zstd need the codecs extra. Default: lz4.",
 )
 @click.option("--schema", metavar="SUBJECT", help="Values are JSON: encode them with this subject's latest schema.")
-@click.option("--message", metavar="NAME", help="For --schema: the Protobuf message. Default: the first.")
+@rare_option("--message", metavar="NAME", help="For --schema: the Protobuf message. Default: the first.")
 @registry_options("SCHEMA_REGISTRY_URL, or the cluster's own")
 @bootstrap_option
 async def produce(

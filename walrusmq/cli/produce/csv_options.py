@@ -6,11 +6,13 @@ import re
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime, tzinfo
+from functools import partial
 from typing import Any
 
 import click
 
 from walrusmq.cli.consume.record_lines import unescaped
+from walrusmq.cli.parsing.commands import rare_option
 
 #: These options need a schema.
 FOR_CELLS = ("decimal", "thousands", "date_formats", "zone", "clock_change")
@@ -106,27 +108,28 @@ def _zone(_: click.Context, __: click.Parameter, text: str | None) -> tzinfo | N
         raise click.BadParameter("it must be like UTC, +02:00 or Europe/Paris (names may need tzdata)") from None
 
 
+_csv_option = partial(rare_option, section="Tables")
 _OPTIONS = (
-    click.option("--delimiter", callback=_delimiter, metavar="CHARACTER", help="For CSV. Default: found in the file."),
-    click.option(
+    _csv_option("--delimiter", callback=_delimiter, metavar="CHARACTER", help="For CSV. Default: found in the file."),
+    _csv_option(
         "--header-line",
         type=click.IntRange(0),
         metavar="N",
         help="For CSV. 0 means none. Default: the first after any title.",
     ),
-    click.option(
+    _csv_option(
         "--skip-lines", "skipped_lines", multiple=True, callback=_lines, metavar="LINES", help="For CSV: such as 2,90-."
     ),
-    click.option("--columns", callback=_columns, metavar="NAME,...", help="For CSV: new names for all columns."),
-    click.option(
+    _csv_option("--columns", callback=_columns, metavar="NAME,...", help="For CSV: new names for all columns."),
+    _csv_option(
         "--rename-column", "renamed", multiple=True, callback=_renamed, metavar="OLD=NEW", help="For CSV: rename one."
     ),
-    click.option("--skip-column", "skipped_columns", multiple=True, metavar="NAME", help="For CSV: leave it out."),
-    click.option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells."),
-    click.option("--ragged", "is_ragged", is_flag=True, default=None, help="For CSV: rows may differ in length."),
-    click.option("--decimal", type=click.Choice((".", ",")), help="For CSV with --schema: the decimal mark."),
-    click.option("--thousands", type=_Mark(",.' "), metavar="MARK", help="For CSV with --schema: such as , in 12,000."),
-    click.option(
+    _csv_option("--skip-column", "skipped_columns", multiple=True, metavar="NAME", help="For CSV: leave it out."),
+    _csv_option("--quotes/--no-quotes", "has_quotes", default=None, help="For CSV: whether quotes enclose cells."),
+    _csv_option("--ragged", "is_ragged", is_flag=True, default=None, help="For CSV: rows may differ in length."),
+    _csv_option("--decimal", type=click.Choice((".", ",")), help="For CSV with --schema: the decimal mark."),
+    _csv_option("--thousands", type=_Mark(",.' "), metavar="MARK", help="For CSV with --schema: such as , in 12,000."),
+    _csv_option(
         "--date-format",
         "date_formats",
         multiple=True,
@@ -134,8 +137,8 @@ _OPTIONS = (
         metavar="PATTERN",
         help="For CSV with --schema: such as %d/%m/%Y, %s (seconds), excel or raw (the field's unit).",
     ),
-    click.option("--time-zone", "zone", callback=_zone, metavar="ZONE", help="For CSV with --schema: such as UTC."),
-    click.option(
+    _csv_option("--time-zone", "zone", callback=_zone, metavar="ZONE", help="For CSV with --schema: such as UTC."),
+    _csv_option(
         "--clock-change",
         type=click.Choice(("before", "after")),
         help="For --time-zone: which offset the skipped or repeated hour has.",
