@@ -10,7 +10,8 @@ from support.seeds import seeds
 
 from walrusmq.cli import main
 from walrusmq.cli.produce.csv_cells import CellReader
-from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader
+from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.schemas.json_schema.schema import JsonSchema
 from walrusmq.schemas.schema import FieldForm, FieldKind
 

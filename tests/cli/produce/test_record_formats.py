@@ -24,7 +24,8 @@ from walrusmq.cli import main
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.produce.csv_columns import Columns, NewNames, advise_on_names
 from walrusmq.cli.produce.record_dumps import InputRecord
-from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader
+from walrusmq.cli.produce.syntax import Syntax
 
 CSV = Syntax("t", format="csv", key_field="id")
 JSON = Syntax("t", format="json")

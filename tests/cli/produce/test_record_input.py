@@ -16,8 +16,9 @@ from hypothesis import strategies as st
 
 from walrusmq.cli.consume.record_lines import json_line
 from walrusmq.cli.produce.record_dumps import InputRecord
-from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.record_input import CHUNK_BYTES, Input
+from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.client import Record
 
 PLAIN, PAIRS, JSON = Syntax("t"), Syntax("t", b":"), Syntax("t", as_json=True)

@@ -13,8 +13,9 @@ from walrusmq.cli import main
 from walrusmq.cli.consume.record_lines import escape_json, json_line
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.produce.gzip_input import MAX_PIECE_BYTES
-from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.record_steps import RECORDS_PER_STEP
+from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.client import Record
 
 DUMP = Syntax("t", as_json=True)

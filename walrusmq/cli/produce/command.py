@@ -20,9 +20,10 @@ from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import Deliveries, sending
 from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
-from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, Syntax, format_of
+from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, format_of
 from walrusmq.cli.produce.record_input import PAUSE_S, Input
 from walrusmq.cli.produce.record_steps import Step
+from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.topic_fit import RetentionWatch, TopicFit
 from walrusmq.cli.records.key_places import KeyPlaces
 from walrusmq.cli.records.record_schemas import json_encoder

@@ -14,8 +14,8 @@ from walrusmq.schemas.json_text import write_exactly
 
 if TYPE_CHECKING:
     from walrusmq.cli.produce.csv_rows import CsvReader
-    from walrusmq.cli.produce.record_formats import Syntax
     from walrusmq.cli.produce.record_steps import Flat
+    from walrusmq.cli.produce.syntax import Syntax
 
 MAX_SHAPES = 32
 """Only the rows of a ragged table have more than one width."""

@@ -11,8 +11,9 @@ import click
 
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.produce.record_dumps import InputRecord
-from walrusmq.cli.produce.record_formats import BadInput, RecordReader, Syntax, format_of
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader, format_of
 from walrusmq.cli.produce.record_input import Input
+from walrusmq.cli.produce.syntax import Syntax
 
 
 def open_named_dump(values: Sequence[str], file: BinaryIO | None) -> BinaryIO | None:

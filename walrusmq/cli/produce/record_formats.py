@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.produce.encoding_check import EncodingCheck
 from walrusmq.cli.produce.gzip_input import Unpacker
 from walrusmq.cli.produce.json_values import JsonSplitter, end_of_leading_json, on_one_line
 from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, OtherJson, fields_of, missing_key
 from walrusmq.cli.produce.record_steps import RECORDS_PER_STEP, Flat, Numbered, Step, in_steps
+from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.tool_exports import tool_of
 from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
 
 if TYPE_CHECKING:
-    from datetime import tzinfo
-
     from walrusmq.cli.produce.csv_records import RowConverter
     from walrusmq.cli.produce.csv_rows import CsvReader
-    from walrusmq.schemas.schema import FieldForm
 
 FORMATS = ("lines", "json", "jsonl", "csv")
 SUFFIXES = {".json": "json", ".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv", ".tsv": "csv"}
@@ -30,47 +28,6 @@ MAX_FOOTER_LINES = 10
 
 class BadInput(Exception):
     """The input can't be sent. The message names the line and the cause."""
-
-
-class Syntax(NamedTuple):
-    """The options for parsing the input. ``topic`` is only used in error messages."""
-
-    topic: str
-    separator: bytes = b""
-    as_json: bool = False
-    """Whether the input is a dump. ``format`` is then ignored."""
-    missing_value: str | None = None
-    encode: Callable[[bytes], bytes] | None = None
-    """Encodes a value's JSON, if a schema was given."""
-    content_only: bool = False
-    format: str = "lines"
-    is_chosen: bool = False
-    """Whether the user has chosen the format. If not, input that looks like another is pointed out."""
-    key_field: str | None = None
-    delimiter: str | None = None
-    header_line: int | None = None
-    has_quotes: bool | None = None
-    """Whether quotes enclose the cells of a CSV file. None if the user hasn't said."""
-    field_forms: Mapping[str, FieldForm] | None = None
-    """The schema's fields, which give a CSV file's cells their types."""
-    encoding: str | None = None
-    skipped_lines: tuple[range, ...] = ()
-    is_ragged: bool | None = None
-    skipped_columns: tuple[str, ...] = ()
-    decimal: str | None = None
-    date_formats: tuple[str, ...] = ()
-    zone: tzinfo | None = None
-    thousands: str | None = None
-    clock_change: str | None = None
-    columns: tuple[str, ...] = ()
-    renamed: tuple[tuple[str, str], ...] = ()
-
-    def encoded(self, value: bytes) -> bytes:
-        """A value's JSON as the schema stores it, if there is one. Raises BadRecord."""
-        try:
-            return value if self.encode is None else self.encode(value)
-        except ValueError as error:
-            raise BadRecord(f"doesn't fit the schema: {error}") from None
 
 
 def format_of(path: str) -> str:

@@ -11,7 +11,8 @@ from collections import deque
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.processes.streams import thread_reader
 from walrusmq.cli.produce.gzip_input import GZIP
-from walrusmq.cli.produce.record_formats import RecordReader, Syntax
+from walrusmq.cli.produce.record_formats import RecordReader
+from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.topic_fit import TopicFit
 
 CHUNK_BYTES = 256 << 10

@@ -1,0 +1,54 @@
+"""The options for parsing the input of ``produce``, as one value."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.cli.produce.record_dumps import BadRecord
+
+if TYPE_CHECKING:
+    from datetime import tzinfo
+
+    from walrusmq.schemas.schema import FieldForm
+
+
+class Syntax(NamedTuple):
+    """The options for parsing the input. ``topic`` is only used in error messages."""
+
+    topic: str
+    separator: bytes = b""
+    as_json: bool = False
+    """Whether the input is a dump. ``format`` is then ignored."""
+    missing_value: str | None = None
+    encode: Callable[[bytes], bytes] | None = None
+    """Encodes a value's JSON, if a schema was given."""
+    content_only: bool = False
+    format: str = "lines"
+    is_chosen: bool = False
+    """Whether the user has chosen the format. If not, input that looks like another is pointed out."""
+    key_field: str | None = None
+    delimiter: str | None = None
+    header_line: int | None = None
+    has_quotes: bool | None = None
+    """Whether quotes enclose the cells of a CSV file. None if the user hasn't said."""
+    field_forms: Mapping[str, FieldForm] | None = None
+    """The schema's fields, which give a CSV file's cells their types."""
+    encoding: str | None = None
+    skipped_lines: tuple[range, ...] = ()
+    is_ragged: bool | None = None
+    skipped_columns: tuple[str, ...] = ()
+    decimal: str | None = None
+    date_formats: tuple[str, ...] = ()
+    zone: tzinfo | None = None
+    thousands: str | None = None
+    clock_change: str | None = None
+    columns: tuple[str, ...] = ()
+    renamed: tuple[tuple[str, str], ...] = ()
+
+    def encoded(self, value: bytes) -> bytes:
+        """A value's JSON as the schema stores it, if there is one. Raises BadRecord."""
+        try:
+            return value if self.encode is None else self.encode(value)
+        except ValueError as error:
+            raise BadRecord(f"doesn't fit the schema: {error}") from None
