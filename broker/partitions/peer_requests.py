@@ -225,7 +225,7 @@ def _report_append(
             _settle(outcome, BatchOutcome(error_code=int(error.code), error_message=str(error)))
 
     if is_marker and not partition.is_gone:
-        partition.when_durable(appended.end_offset, acknowledged)
+        partition.when_abort_is_durable(appended.end_offset, acknowledged)  # it may be a commit, but few are forwarded
     elif appended.acknowledged:
         acknowledged(None)
     else:

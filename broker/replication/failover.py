@@ -48,7 +48,7 @@ from walrusmq.broker.replication.failover_end import (
     has_acknowledged,
     has_witness,
     longest_end,
-    may_end_early,
+    may_lack_aborts,
     members_of,
     safe_end,
     why_waiting,
@@ -300,7 +300,7 @@ class Failover:
         end = longest_end(end, dropped_sizes)
         do_all_agree = len(sizes) == len(members.all) and set(sizes.values()) == {end.size_bytes}
         is_whole_copy = end.may_lack_records and self._is_copy() and do_all_agree
-        may_lack_markers = may_end_early(members, sizes, end) and not is_whole_copy
+        has_doubts = may_lack_aborts(members, sizes, end) and not is_whole_copy
         sizes |= dropped_sizes
 
         # 3. Complete this node's replica.
@@ -318,7 +318,7 @@ class Failover:
             sealed=sealed,
             next_first_offset=next_first_offset,
             producers=encode_snapshot(snapshot),
-            still_open=put_in_doubt(still_open) if may_lack_markers else still_open,
+            still_open=put_in_doubt(still_open) if has_doubts else still_open,
             change=Change(RolloverReason.LEADER_LOST),
             confirmed=confirmed,
             members=list(sizes),

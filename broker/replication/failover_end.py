@@ -18,7 +18,7 @@ leader, unless an unclean election is allowed.
 A follower that the segment has *dropped* has only a prefix, so its answer never makes the others enough. But if all
 that answer know of a loss, its replica may be the longest. A live one is then asked too, and a dead one never awaited.
 
-If the segment may end early, the markers of its open transactions may be among the lost records. Those transactions
+If even synced records may be lost, the abort markers of the open transactions may be among them. Those transactions
 are then *in doubt*, and are aborted. The exception is a cluster whose folders were all copied, and agree: it was moved
 or restored as a whole, so its coordinators still owe those markers.
 """
@@ -122,14 +122,15 @@ def safe_end(
     return End(longest, sizes[longest], may_lack_records=not (is_safe and (has_trusted or has_all_synced)))
 
 
-def may_end_early(members: Members, answered: Container[int], end: End) -> bool:
-    """Whether records beyond this end may have been acknowledged, even if only before their sync."""
-    return end.may_lack_records or not _has_trusted(members, answered)
+def may_lack_aborts(members: Members, answered: Container[int], end: End) -> bool:
+    """Whether an acknowledged abort marker may lie beyond this end. Leaders sync those against a power loss."""
+    has_lost_more = len(members.intact) < len(members.all)
+    return end.may_lack_records or (has_lost_more and not _has_trusted(members, answered))
 
 
 def dropped_to_ask(members: Members, answered: Container[int], end: End) -> Collection[int]:
     """The dropped followers that may have acknowledged records beyond this end."""
-    return members.dropped if may_end_early(members, answered, end) else ()
+    return members.dropped if end.may_lack_records or not _has_trusted(members, answered) else ()
 
 
 def longest_end(end: End, sizes: Mapping[int, int]) -> End:

@@ -133,8 +133,10 @@ class Markers:
             elif outcome.acknowledged and partition.is_gone:
                 # the marker was forwarded to the next leader, which has synced it
                 done(None)
-            else:
+            elif marker.is_commit:
                 partition.when_durable(outcome.end_offset, done)
+            else:
+                partition.when_abort_is_durable(outcome.end_offset, done)
 
         batch = memoryview(bytearray(encode_marker(marker, self._clock.now_ms())))
         try:

@@ -25,6 +25,7 @@ from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
     InvalidProducerEpoch,
+    InvalidTxnState,
     KafkaError,
     RequestTimedOut,
 )
@@ -61,6 +62,10 @@ MAX_EPOCH = 2**15 - 1
 DOUBTS_AT_ONCE = 50
 DOUBT_RETRIES = RetryPolicy(0.1, 2.0)
 """The coordinators are often in the same failover as the partition."""
+
+
+class _AbortRefused(CoordinatorNotAvailable):
+    """The transaction's commit has begun, or its producer has a later epoch. Asking again wouldn't help."""
 
 
 class _Open(NamedTuple):
@@ -154,9 +159,9 @@ class HangingTransactions:
         if found is None or not partition.log.transactions.is_in_doubt(producer_id):
             return
 
-        # If it is still going on, its commit must fail. A coordinator refuses that for a commit that has begun.
+        # If it is still going on, its commit must fail.
         if await self._ask_all([found], aborts=False) == [True]:
-            with suppress(CoordinatorNotAvailable):
+            with suppress(_AbortRefused):
                 await self._ask_all([found], aborts=True)
 
         await self._write_abort(found)
@@ -244,7 +249,9 @@ class HangingTransactions:
         missing = set(range(len(partitions))).difference(*(response.shards for response in answered))
         if missing and not all(claims):
             reasons = "".join(f": {response}" for response in responses if isinstance(response, KafkaError))
-            raise CoordinatorNotAvailable(f"{len(missing)} partitions of {TRANSACTIONS_TOPIC} didn't answer{reasons}")
+            is_refused = any(isinstance(response, (InvalidTxnState, InvalidProducerEpoch)) for response in responses)
+            error = _AbortRefused if is_refused else CoordinatorNotAvailable
+            raise error(f"{len(missing)} partitions of {TRANSACTIONS_TOPIC} didn't answer{reasons}")
         return claims
 
     async def _ask(self, node_id: int, request: ClaimTransactionsRequest) -> ClaimTransactionsResponse | KafkaError:

@@ -566,6 +566,26 @@ class Partition(ReadablePartition):
                 self.sync_soon()
         self.when_acknowledged(end_offset, callback)
 
+    def when_abort_is_durable(self, end_offset: int, callback: Acknowledged) -> None:
+        """Like `when_durable`, but the leader of a replicated segment syncs too, unless `fsync` is `never`.
+
+        If a power loss took an abort marker, the producer's next commit would make the aborted records visible.
+        """
+        is_lazy = self._config.effective_durability is Durability.INTERVAL
+        if self.followers is None or self.is_gone or not is_lazy:
+            self.when_durable(end_offset, callback)
+            return
+
+        def acknowledged(error: KafkaError | None) -> None:
+            if error is None:
+                self.when_synced(end_offset, callback)
+            else:
+                callback(error)
+
+        if end_offset > self.log.synced_offset:
+            self.sync_soon()
+        self.when_acknowledged(end_offset, acknowledged)
+
     def replicate_to(self, followers: Followers) -> None:
         """Send all batches of the open segment to these followers. Call this before the segment's first append."""
         assert self.followers is None, "a segment's followers never change"

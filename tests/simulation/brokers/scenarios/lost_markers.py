@@ -172,3 +172,35 @@ def a_transaction_is_still_open_when_all_replicas_lose_their_segment(scene: Scen
 
     expect(not producer.do(producer.end, True), "the commit has succeeded")
     _commit_more_and_read(scene, producer)
+
+
+def _cut_all_power(scene: Scene, *, keeps: bool) -> None:
+    for machine in scene.machines:
+        scene.cut_power(machine, keeps=keeps)
+
+    for machine in scene.machines:
+        machine.start()
+    scene.until(lambda: all(machine.is_serving for machine in scene.machines))
+
+
+@scenario(**PLAN, fsync="interval")
+def a_power_cut_that_loses_nothing_aborts_no_transaction(scene: Scene) -> None:
+    producer = _open_transaction(scene, FIRST_PROTOCOL)
+    _cut_all_power(scene, keeps=True)
+    scene.wait(5_000)
+
+    expect(producer.do(producer.end, True), "the commit has failed")
+    _commit_more_and_read(scene, producer)
+
+
+@scenario(**PLAN, fsync="interval")
+def a_power_cut_comes_just_after_an_abort(scene: Scene) -> None:
+    producer = _open_transaction(scene, FIRST_PROTOCOL)
+    _roll_over(scene)
+    producer.do(producer.end, False)
+    producer.do(producer.begin)
+    _cut_all_power(scene, keeps=False)
+
+    if producer.do(producer.write):
+        producer.do(producer.end, True)
+    _commit_more_and_read(scene, producer)
