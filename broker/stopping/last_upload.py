@@ -51,7 +51,7 @@ SNAPSHOT_TRIES = 3
 NO_PROGRESS_S = 30.0
 """However much time is left, the rounds end if the same partitions have been missing for this long."""
 FAILING_S = 3.0
-"""The same, while a node's uploads fail. The pause then buys nothing."""
+"""The same, if uploads have failed in each round for this long. The pause then buys nothing."""
 NOTICE_S = 0.5
 """How long the steps RECORD and END are waited for. No record depends on them."""
 EXIT_S = 5.0
@@ -223,13 +223,12 @@ class LastUpload:
         left_s = self._until_s - self._now_s()
         snapshot_s = min(max(LAST_SNAPSHOT_S, SNAPSHOT_FRACTION * left_s), left_s / 2)
         unstored = Unstored({EVERYTHING}, is_busy=True)
-        progress_s = self._now_s()
-        patience_s = NO_PROGRESS_S
+        progress_s = worked_s = self._now_s()
         idle_rounds = 0
 
         with suppress(TimeoutError):
             async with self._parts.awake.timeout(left_s - snapshot_s):
-                while self._now_s() - progress_s < patience_s:
+                while self._now_s() - progress_s < NO_PROGRESS_S:
                     began_s = self._now_s()
                     found = await self._run_round(scope)
                     idle_rounds = 0 if found.is_busy else idle_rounds + 1
@@ -238,8 +237,11 @@ class LastUpload:
 
                     if found.is_busy:
                         progress_s = progress_s if found.names == unstored.names else began_s
-                        patience_s = FAILING_S if found.is_failing else NO_PROGRESS_S
+                        worked_s = max(worked_s, progress_s) if found.is_failing else self._now_s()
                         unstored = found
+                        if self._now_s() - worked_s >= FAILING_S:
+                            break
+
                         await asyncio.sleep(max(POLL_S, self._now_s() - began_s))
         return unstored
 

@@ -502,6 +502,21 @@ async def test_the_rounds_end_only_after_two_in_a_row_without_work(tmp_path, mon
             assert (await upload._upload_in_rounds(last_upload.Scope.CLUSTER)).names == {"3"}
 
 
+async def test_one_failure_in_a_long_upload_doesnt_end_the_rounds(tmp_path, monkeypatch):
+    rounds = [last_upload.Unstored({"orders-0"}, is_busy=True) for _ in range(6)]
+    rounds[4].is_failing = True
+    rounds += [last_upload.Unstored(), last_upload.Unstored()]
+
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._stop.last_upload()
+        with monkeypatch.context() as patch:
+            patch.setattr(last_upload, "FAILING_S", 3 / 64)
+            patch.setattr(upload, "_now_s", lambda: -len(rounds) / 64)  # the clock moves only with the rounds
+            patch.setattr(upload, "_until_s", PATIENCE_S)
+            patch.setattr(upload, "_run_round", lambda _: asyncio.sleep(0, rounds.pop(0)))
+            assert not (await upload._upload_in_rounds(last_upload.Scope.CLUSTER)).names
+
+
 async def test_a_stale_partition_is_missing_only_if_no_later_snapshot_will_come(tmp_path, monkeypatch):
     stale = [StalePartition(topic, 0, 0, 0, 1) for topic in ("t", TRANSACTIONS_TOPIC)]
     async with stored_cluster(tmp_path, 1) as nodes:
