@@ -98,6 +98,8 @@ def test_a_line_with_a_stray_quote_can_be_skipped_but_not_half_a_row(rows_before
     ("text", "options", "note"),
     [
         ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "Line 1 ('Ann', ...) is the header"),
+        ("b,a\n1,2\n", {"columns": ("a", "b"), "header_line": 1}, "line 1 has it as column 2"),
+        ("a,b\n1,ę\n", {"encoding": "gbk"}, "also valid UTF-8"),
         ("Ann,7\nBo,1\n", {"columns": ("a", "b"), "header_line": 1}, "Line 1 ('Ann', ...) is the header"),
         ("a,b\nAnn,x\nBo,y\n", {"skipped_lines": lines(1)}, "Line 2 is the header ('Ann'"),
         ("a,b\nAnn,x\nBo,y\n", {"header_line": 2}, "line 1 has as many cells"),

@@ -255,7 +255,8 @@ class CellReader:
         if self._clock_change is None and before.utcoffset() != after.utcoffset():
             raise ValueError(
                 f"is skipped or repeated when the clocks change: add --clock-change before for {before:%z}, or "
-                f"--clock-change after for {after:%z}. If the table has both, write their offsets into those cells"
+                f"--clock-change after for {after:%z}. If the table has both, write their offsets into those cells, "
+                "in the form 2030-10-27T02:30+02:00"
             )
         return after if self._clock_change == "after" else before
 

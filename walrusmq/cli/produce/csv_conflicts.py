@@ -57,11 +57,19 @@ def check_replaced_header(
     own = [letters_of(name) or name for name in names]
     wanted = [letters_of(name) or name for name in given]
     for at, letters in enumerate(wanted):
-        if letters in own and letters != own[at]:
+        if letters not in own or letters == own[at]:
+            continue
+
+        finding = (
+            f"--columns has {shown(given[at])} as column {at + 1}, "
+            f"but line {line} has it as column {own.index(letters) + 1}"
+        )
+        if is_guessed:
             raise UnreadableText(
-                f"--columns has {shown(given[at])} as column {at + 1}, but line {line} has it as column "
-                f"{own.index(letters) + 1}: give the names in the file's order, or use --rename-column"
+                f"{finding}: give the names in the file's order, or use --rename-column. "
+                f"If it is meant so, add --header-line {line}"
             )
+        note(f"{finding}.")
 
     if not set(own).isdisjoint(wanted):
         return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+from collections.abc import Callable
 
 from walrusmq.runtime.text.saved_text import UnreadableText
 
@@ -13,8 +14,9 @@ ENOUGH_CHARACTERS = 16
 class EncodingCheck:
     """Reads the input as UTF-8, until that has either failed or become certain."""
 
-    def __init__(self, encoding: str | None) -> None:
+    def __init__(self, encoding: str | None, note: Callable[[str], None]) -> None:
         self._encoding = encoding
+        self._note = note
         self._is_settled = encoding is None or codecs.lookup(encoding).name.startswith("utf")
         self._decoder = codecs.getincrementaldecoder("utf-8")()
         self._characters = 0
@@ -38,5 +40,15 @@ class EncodingCheck:
         self._has_text |= bool(text)
         self._characters += len(text) - len(text.encode("ascii", "ignore"))
         is_all_valid = is_last and not self._is_settled
-        if self._characters >= (1 if is_all_valid else ENOUGH_CHARACTERS):
-            raise UnreadableText(f"the text is UTF-8, which --encoding {self._encoding} would garble: leave that out")
+        if self._characters < (1 if is_all_valid else ENOUGH_CHARACTERS):
+            return
+
+        if self._characters < ENOUGH_CHARACTERS and _is_multibyte(self._encoding):
+            self._note(f"The text is also valid UTF-8. If it is meant as that, leave out --encoding {self._encoding}.")
+            return
+        raise UnreadableText(f"the text is UTF-8, which --encoding {self._encoding} would garble: leave that out")
+
+
+def _is_multibyte(encoding: str | None) -> bool:
+    """A few Chinese, Japanese or Korean characters may well be valid UTF-8 by chance."""
+    return encoding is not None and len("\N{CJK UNIFIED IDEOGRAPH-5B57}".encode(encoding, "ignore")) > 1

@@ -43,7 +43,7 @@ class RecordReader:
         self._note = note
         self._unpacker = Unpacker()
         self._lines = LineSplitter(encoding=syntax.encoding, keeps_ends=syntax.format == "csv" and not syntax.as_json)
-        self._encoding_check = EncodingCheck(syntax.encoding)
+        self._encoding_check = EncodingCheck(syntax.encoding, note)
         self._dump: DumpReader | None = None
         if syntax.as_json:
             self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only, warn=self._warn_of_record)
