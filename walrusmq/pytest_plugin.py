@@ -197,7 +197,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
             except Exception as error:
                 report.sections.append((fixture, f"can't inspect {broker!r}: {error}"))
 
-    if "walrusmq.testing" in sys.modules:
+    if sys.modules.get("walrusmq.testing"):
         from walrusmq.testing.strict.report import add_notes
 
         add_notes(report)
@@ -209,7 +209,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Say what each crash test that has passed has tried, and where the brokers have differed from Kafka."""
     reports = [report for some in terminalreporter.stats.values() for report in some]
     has_news = any(hasattr(report, "walrus_remarks") or hasattr(report, "walrus_fixtures") for report in reports)
-    if has_news or "walrusmq.testing" in sys.modules:
+    if has_news or sys.modules.get("walrusmq.testing"):
         from walrusmq.testing.strict.report import write_summary
 
         write_summary(terminalreporter, reports)

@@ -32,6 +32,8 @@ class LoopStops:
     def watch(self) -> IsStopped:
         """Call this when a loop begins. The loop must end once the result returns True."""
         earlier_count = self._count - self.is_due
+        if self.is_due:
+            log.warning("this loop ends at once, because stop_processing() was called before it began")
 
         def is_stopped() -> bool:
             if self._count == earlier_count:
