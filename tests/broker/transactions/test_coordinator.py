@@ -22,7 +22,7 @@ from walrusmq.broker.transactions import shard, tickets
 from walrusmq.broker.transactions import transaction as rules
 from walrusmq.broker.transactions.coordinator import MAX_ID_LENGTH, Client
 from walrusmq.broker.transactions.transaction import State
-from walrusmq.protocol.errors import ErrorCode, PolicyViolation
+from walrusmq.protocol.errors import ErrorCode, PolicyViolation, ProducerFenced
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -133,6 +133,19 @@ async def test_a_new_instance_aborts_and_fences_the_old_one(tmp_path: Path, prot
         assert await log_of(wire) == [b"old", "abort", b"new"]
         assert offset_in(await wire.ask(STABLE_FETCH, 9)) == (0, -1)
         assert await new.commit() == 0
+
+
+def test_the_old_instance_is_fenced_at_each_step_of_a_takeover() -> None:
+    old = rules.init_producer(None, rules.NOBODY, 1000, 1, 0)
+    writing = rules.with_partitions(old, old.identity, {"orders": [0]}, 0)
+
+    aborting = rules.init_producer(writing, rules.NOBODY, 1000, None, 0)
+    aborted = rules.complete_transaction(aborting, 0)
+    replaced = rules.init_producer(aborted, rules.NOBODY, 1000, None, 0)
+
+    for step in (aborting, aborted, replaced):
+        with pytest.raises(ProducerFenced):
+            rules.init_producer(step, old.identity, 1000, None, 0)
 
 
 @both_protocols

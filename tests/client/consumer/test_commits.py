@@ -350,6 +350,28 @@ async def test_a_blocking_program_commits_only_what_it_has_handled(bootstrap, to
     assert await committed(bootstrap, topic) == 2
 
 
+async def test_a_member_that_is_dropped_while_its_commit_waits_commits_nothing(bootstrap, topic, monkeypatch):
+    sent, send = [], committer.Committer._send_to_their_topics
+
+    def send_after_the_drop(self, offsets, ids):
+        self._member.generation = -1
+        return send(self, offsets, ids)
+
+    async def note_commit(_, request, commits, *rest):
+        sent.append(request)
+        return [0] * len(commits)
+
+    await fill_one_by_one(bootstrap, topic, records=1)
+    async with Consumer(bootstrap, topic, group=topic, enable_auto_commit=False) as consumer:
+        await consumer.getone()
+        monkeypatch.setattr(committer.Committer, "_send_to_their_topics", send_after_the_drop)
+        monkeypatch.setattr(committer, "send_commit", note_commit)
+
+        with pytest.raises(BrokerError, match="another member reads it now"):
+            await consumer.commit()
+    assert not sent
+
+
 async def test_a_commit_that_a_slow_record_holds_up_stays_due(bootstrap, topic, monkeypatch):
     tries, commit = [], committer.Committer._commit_automatically
     monkeypatch.setattr(

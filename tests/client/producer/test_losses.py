@@ -17,6 +17,8 @@ from support.timing.cancelling import cancelled_at
 
 from walrusmq.client import Admin, BrokerError, Closed, Producer
 from walrusmq.client.producer import batch
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.testing import Broker
 
 BAD_NAME = "no/slashes"
 YEAR_3000_MS = 32_503_680_000_000
@@ -30,6 +32,19 @@ async def test_seeing_one_error_does_not_hide_the_others(bootstrap, topic, bad):
             await asyncio.gather(*deliveries[:seen], deliveries[0], return_exceptions=True)
             with outcome:
                 await producer.flush()
+
+
+async def test_a_batch_whose_response_was_lost_is_not_sent_again_under_a_new_identity():
+    async with Broker() as broker, Producer(broker.bootstrap_servers) as producer:
+        await producer.send("orders", b"first")
+        broker.drop_connection("Produce", after="append")
+        broker.fail("Produce", error="UNKNOWN_PRODUCER_ID")
+
+        with pytest.raises(BrokerError) as failure:
+            await producer.send("orders", b"second")
+
+        assert failure.value.code == ErrorCode.UNKNOWN_PRODUCER_ID
+        assert [record.value for record in broker.records("orders")] == [b"first", b"second"]
 
 
 async def test_failures_beyond_the_remembered_ones_still_count(bootstrap, monkeypatch):

@@ -80,3 +80,12 @@ def test_a_match_below_the_snapshot_does_not_end_its_transfer() -> None:
     assert progress.record_match(10)
     assert progress.stage is Stage.REPLICATE
     assert progress.next_index == 11
+
+
+def test_only_a_refusal_from_after_the_acknowledgement_shows_a_loss() -> None:
+    progress = PeerProgress(next_index=9, now_s=0.0)
+    progress.record_match(8)
+    progress.matched_round = 20
+
+    assert [round_ for round_ in range(18, 23) if progress.has_forgotten(8, round_)] == [21, 22]
+    assert [index for index in range(11) if progress.has_forgotten(index, 21)] == list(range(1, 9))

@@ -365,6 +365,25 @@ def test_a_static_member_keeps_its_old_id_if_its_rejoin_cannot_be_stored() -> No
     assert driver.group.leader == "a"
 
 
+def test_the_new_instance_of_a_static_member_owes_the_sync_of_the_old_one() -> None:
+    driver = Driver()
+    driver.stable("a", "b", instances=True)
+    for name in ("a", "b"):
+        driver.join(name, member_id=name, instance=f"i-{name}")
+    driver.sync("a", a=b"a", b=b"b")
+    driver.end_stores()
+
+    driver.join("b2", instance="i-b")
+    driver.end_stores()
+    driver.sync("b2")
+
+    for _ in range(2 * REBALANCE_MS // SESSION_MS + 1):
+        driver.after(SESSION_MS // 2)
+        driver.heartbeat("a", "i-a")
+        driver.heartbeat("b2", "i-b")
+    assert (driver.group.state, driver.group.generation) == (GroupState.STABLE, 3)
+
+
 def test_a_static_member_may_be_removed_by_its_instance_id() -> None:
     driver = Driver()
     driver.stable("a", instances=True)
