@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import logging
+import traceback
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
@@ -73,6 +75,16 @@ def described_with_cause(error: BaseException, cause: BaseException) -> str:
     """An error as a short text, together with one that it wraps."""
     text = _shortened(_text_of(error))
     return text if cause is error else f"{text}, from {described(cause)}"
+
+
+def warn_with_traceback(log: logging.Logger, text: str, error: BaseException) -> None:
+    """Log a handler's error. Its traceback may quote a huge record, or text that can't be encoded."""
+    lines = "".join(traceback.format_exception(error)).splitlines()
+    fit_lines = list(map(_shortened, lines))
+    if fit_lines == lines:
+        log.warning("%s", text, exc_info=error)
+    else:
+        log.warning("%s\n%s", text, "\n".join(fit_lines))
 
 
 def find_cause(error: BaseException, types: tuple[type[Exception], ...]) -> BaseException | None:

@@ -44,7 +44,7 @@ async def test_records_are_handled_concurrently_but_in_order_per_key(bootstrap: 
     assert sorted(number for numbers in seen.values() for number in numbers) == list(range(300))
 
 
-async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstrap: str, topic: str) -> None:
+async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstrap, topic, caplog):
     await fill_keyed(bootstrap, topic, 20, keys=20)
     calls, failed = [], []
 
@@ -64,6 +64,8 @@ async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstr
     assert letter.header("dead-letter-partition") == b"%d" % failed[0].partition
     assert letter.header("dead-letter-offset") == b"%d" % failed[0].offset
     assert letter.header("dead-letter-error").startswith(rb"ValueError: no sevens \ud800")
+    assert "Traceback" in caplog.text
+    assert len(caplog.text.encode()) < 20_000
     async with Admin(bootstrap) as admin:
         assert sum((await admin.group_offsets(topic)).values()) == 20
 

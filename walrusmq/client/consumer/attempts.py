@@ -20,6 +20,7 @@ from walrusmq.client.handlers import (
     is_own_cancellation,
     is_records_fault,
     require_awaitable,
+    warn_with_traceback,
 )
 from walrusmq.client.process_calls import ProcessCall
 from walrusmq.client.records import Record
@@ -126,7 +127,7 @@ class Attempts:
             return Outcome.FAILED
 
         assert self.dead_letters is not None
-        log.warning("giving up %s", job, exc_info=error)
+        warn_with_traceback(log, f"giving up {job}", error)
 
         text = described(error)
         await self.dead_letters.send(job.record, text)

@@ -24,6 +24,7 @@ from walrusmq.client.handlers import (
     described,
     is_own_cancellation,
     is_records_fault,
+    warn_with_traceback,
 )
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
@@ -294,7 +295,7 @@ class Worker(ProcessCall):
             is_excused = self.is_ending
         finally:
             if is_excused:
-                log.warning("handling %s failed as the worker stopped: %r", lock, described(error), exc_info=error)
+                warn_with_traceback(log, f"handling {lock} failed as the worker stopped: {described(error)!r}", error)
 
         if is_excused:  # the end may have caused the failure, so the job is put back
             return
@@ -302,9 +303,8 @@ class Worker(ProcessCall):
         is_retried = lock.ack_type is None and not lock.is_last
         delay_s = self._rules.delay_s(lock.delivery_count, lock.limit.deliveries) if is_retried else 0
         then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
-        log.warning(
-            "handling %s failed in delivery %d: %r%s", lock, lock.delivery_count, described(error), then, exc_info=error
-        )
+        failure = f"handling {lock} failed in delivery {lock.delivery_count}: {described(error)!r}{then}"
+        warn_with_traceback(log, failure, error)
         self._probe_at = perf_counter() + PROBE_S
         if delay_s:
             self._waiting[lock] = asyncio.get_running_loop().call_later(delay_s, self._release, lock)
