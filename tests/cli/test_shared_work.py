@@ -287,8 +287,8 @@ def test_produce_and_skip_yield_to_the_event_loop_between_few_records(walrus, tm
 
     steps, records = 0, 1500
     accepted = Counter()
-    accept, run = client.Producer._accept, asyncio.Handle._run
-    monkeypatch.setattr(client.Producer, "_accept", counted_accept)
+    accept, run = client.Producer._add, asyncio.Handle._run
+    monkeypatch.setattr(client.Producer, "_add", counted_accept)
     monkeypatch.setattr(asyncio.Handle, "_run", counted_step)
 
     lines = tmp_path / "lines"
