@@ -11,6 +11,7 @@ from walrusmq.broker.replication.failover_end import (
     dropped_to_ask,
     has_acknowledged,
     longest_end,
+    may_lack_aborts,
     members_of,
     safe_end,
     why_waiting,
@@ -84,6 +85,20 @@ def test_the_way_out_is_named_only_for_a_node_that_is_down():
 )
 def test_a_dropped_follower_is_asked_only_if_it_may_have_more(members, may_lack_records, asked):
     assert list(dropped_to_ask(members._replace(dropped=[4]), [1], End(1, 0, may_lack_records))) == asked
+
+
+@pytest.mark.parametrize(
+    ("trusted", "intact", "may_lack_records", "expected"),
+    [
+        pytest.param([], [1, 2, 3], False, False, id="all have only lost power"),
+        pytest.param([], [1, 2], False, True, id="one has lost synced records too"),
+        pytest.param([1], [1, 2], False, False, id="another one has everything"),
+        pytest.param([1], [1, 2, 3], True, True, id="an unclean election"),
+    ],
+)
+def test_abort_markers_are_at_risk_only_with_synced_records(trusted, intact, may_lack_records, expected):
+    restarted = members([], trusted)._replace(intact=intact)
+    assert may_lack_aborts(restarted, [1, 2, 3], End(1, 0, may_lack_records)) is expected
 
 
 def test_a_dropped_follower_only_extends_an_end_and_keeps_its_gap():
