@@ -185,7 +185,7 @@ def test_a_pattern_may_have_its_zone_first(pattern, cell):
 
 def test_a_pattern_neither_makes_up_a_year_nor_drops_a_date_or_a_zone_in_silence():
     with pytest.raises(ValueError, match="has no year"):
-        cells_of(FieldKind.DATE, "%d/%m").read({"a": "04/03"})
+        cells_of(FieldKind.DATE, "%B").read({"a": "March"})
 
     in_utc = {"a": "04/03/2024 09:30 UTC"}
     assert cells_of(FieldKind.TIMESTAMP, "%d/%m/%Y %H:%M UTC", zone=UTC).read(in_utc)

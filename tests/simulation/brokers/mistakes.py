@@ -630,7 +630,7 @@ DROPS = (
         "a failover that lacks records trusts the next marker",
         lost_markers.a_dropped_followers_replica_ends_before_an_abort_marker,
         transactions.ATOMIC,
-        (Edit("broker.replication.failover:Failover._close", "if may_lack_markers", "if False"),),
+        (Edit("broker.replication.failover:Failover._close", "if has_doubts", "if False"),),
     ),
     Mistake(
         "a snapshot hides a drop from the leader",
