@@ -91,6 +91,7 @@ async def seal(node: Node, wire: Wire, segments: int) -> None:
     assert len(sealed_of(node, "t")) == segments
     large = NamedValue(name="walrus.segment.entries", value="1000000")
     await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[large]))
+    await put_in_turn(wire, 1)  # the open log is listed after the rollover, but before the next sync
 
 
 @pytest.mark.parametrize("is_spread", [False, True], ids=["to one", "to many in turn"])
