@@ -44,6 +44,7 @@ READ_COMMITTED = 1
 LEFT_TO_LEADER = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.KAFKA_STORAGE_ERROR)
 #: How many encoded answers for the end of a partition are kept, so that its consumers share them.
 MAX_END_ANSWERS = 256
+NOTHING_READ = CommittedRead(None)
 
 
 class FetchReader:
@@ -280,7 +281,8 @@ class FetchReader:
         try:
             if self._is_replica:
                 raise NotLeaderOrFollower("followers don't fetch: their leader streams to them")
-            self.is_enough |= self._read_records(partition, wanted, data)
+            if self._check_position(partition, wanted, data):
+                self.is_enough |= self._read_within_limits(partition, wanted, data)
         except KafkaError as error:
             data.error_code = int(error.code)
         self._count(wanted, partition, len(data.records))
@@ -298,14 +300,8 @@ class FetchReader:
         wanted.counted_bytes = size
         wanted.stable_offset = end if end < partition.high_watermark else None
 
-    def _read_records(self, partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:
-        """Read one partition into ``data``. Returns True if it had more than fits, so the fetch needn't wait.
-
-        Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
-        """
-        left = self._max_bytes - self.found_bytes
-        minimum_one = not self.found_bytes
-
+    def _check_position(self, partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:
+        """Check the client's epochs and offset. Returns False if its log has diverged. Raises KafkaError."""
         epoch = wanted.current_leader_epoch
         last_epoch = wanted.last_fetched_epoch
         if epoch >= 0 and epoch != partition.leader_epoch:
@@ -322,40 +318,49 @@ class FetchReader:
             return False
         if wanted.fetch_offset >= partition.high_watermark and partition.may_be_deposed:
             raise NotLeaderOrFollower(f"no controller answers, so another node may have more of {partition}")
+        return True
 
+    def _read_within_limits(self, partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:
+        """Read one partition into ``data``. Returns True if it had more than fits, so the fetch needn't wait.
+
+        Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
+        """
         offset = wanted.fetch_offset
-        max_bytes = min(wanted.max_bytes, left)
-        stable = partition.last_stable_offset
-        aborted = []
-        has_more = not minimum_one and offset < (stable if self._is_committed_only else partition.high_watermark)
+        left_bytes = self._max_bytes - self.found_bytes
+        minimum_one = not self.found_bytes
 
-        if left > 0 or minimum_one:
-            is_sealed = offset < partition.log.segment.first_offset
-            if self._is_committed_only and may_have_uncommitted(partition, offset, stable):
-                found = read_committed(partition, offset, max_bytes, minimum_one)
-                if is_sealed:
-                    found = read_on(partition, found, offset, max_bytes, is_committed_only=True)
-                region, aborts, is_all = found
-                aborted = [AbortedTransaction(producer_id=key, first_offset=first) for key, first, _ in aborts]
-            else:
-                region = read_records(partition, offset, max_bytes, minimum_one)
-                is_all = False
-                if is_sealed:
-                    region = read_on(
-                        partition, CommittedRead(region), offset, max_bytes, is_committed_only=False
-                    ).records
-            if region is not None:
-                data.records = region
-                has_more = not is_all and (
-                    isinstance(region, bytes) or is_sealed or region.position + region.size < partition.high_position
-                )
+        found = NOTHING_READ
+        if left_bytes > 0 or minimum_one:
+            found = self._read_visible(partition, offset, min(wanted.max_bytes, left_bytes), minimum_one)
+        region, aborts, is_all = found
 
-        data.high_watermark = partition.high_watermark
-        data.last_stable_offset = stable
-        data.log_start_offset = partition.log_start_offset
+        _report_offsets(partition, data)
         if self._is_committed_only:
-            data.aborted_transactions = aborted
-        return has_more
+            data.aborted_transactions = [
+                AbortedTransaction(producer_id=key, first_offset=first) for key, first, _ in aborts
+            ]
+        if region is None:
+            return not minimum_one and offset < self._end_of(partition)
+
+        data.records = region
+        if is_all:
+            return False
+        is_sealed = offset < partition.log.segment.first_offset
+        return isinstance(region, bytes) or is_sealed or region.position + region.size < partition.high_position
+
+    def _read_visible(
+        self, partition: ReadablePartition, offset: int, max_bytes: int, minimum_one: bool
+    ) -> CommittedRead:
+        """Read what the client's isolation level lets it see. A read of a sealed segment goes on in the next ones."""
+        must_filter = self._is_committed_only and may_have_uncommitted(partition, offset, partition.last_stable_offset)
+        if must_filter:
+            found = read_committed(partition, offset, max_bytes, minimum_one)
+        else:
+            found = CommittedRead(read_records(partition, offset, max_bytes, minimum_one))
+
+        if offset < partition.log.segment.first_offset:
+            return read_on(partition, found, offset, max_bytes, is_committed_only=must_filter)
+        return found
 
     @staticmethod
     def _diverges(partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:
