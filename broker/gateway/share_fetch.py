@@ -10,9 +10,10 @@ and all answers go into the same response.
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections import defaultdict
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 from walrusmq.broker.gateway.by_partition import by_topic
 from walrusmq.broker.gateway.context import GatewayContext, NodeSession, RelayedSessions, replace_fields
@@ -47,10 +48,13 @@ from walrusmq.runtime.work.tasks import start_task
 #: waits this long for each leader in turn.
 WAIT_PER_LEADER_MS = 50
 
+_Verdicts = dict[PartitionKey, list[Any]]
+"""The batches of acknowledgements for each partition."""
+
 
 async def forward(request: ShareRequest, context: GatewayContext) -> Any:
     """Forward a ShareFetch or ShareAcknowledge request."""
-    is_fetch = isinstance(request, share_fetch.ShareFetchRequest)
+    relay = _FetchRelay if isinstance(request, share_fetch.ShareFetchRequest) else _AcknowledgeRelay
     sessions = context.share_sessions
     connection = context.connection
 
@@ -62,12 +66,11 @@ async def forward(request: ShareRequest, context: GatewayContext) -> Any:
         if session.connection is not connection:
             raise ShareSessionNotFound("the member's share session belongs to another connection")
     except KafkaError as error:
-        response = share_fetch.ShareFetchResponse if is_fetch else share_acknowledge.ShareAcknowledgeResponse
-        return response(error_code=error.code, error_message=str(error))
+        return relay.new_response(error_code=error.code, error_message=str(error))
 
     if request.share_session_epoch == CLOSING_EPOCH:
         sessions.close(session)
-    return await _Relay(request, session, context).answer()
+    return await relay(request, session, context).answer()
 
 
 def _close_all(sessions: Sessions[RelayedSessions], connection: object) -> None:
@@ -76,37 +79,35 @@ def _close_all(sessions: Sessions[RelayedSessions], connection: object) -> None:
         sessions.close(session)
 
 
-class _Relay:
-    """Splits one request of a client among the leaders, and merges their responses."""
+class _Relay(ABC):
+    """What both APIs do: split a request's acknowledgements among the leaders, and merge their responses."""
+
+    new_topic: ClassVar[Any]
+    new_partition: ClassVar[Any]
+    new_response: ClassVar[Any]
+    new_topic_result: ClassVar[Any]
+    new_result: ClassVar[Any]
+    new_leader: ClassVar[Any]
+    """These build the parts of the API's request and response."""
 
     def __init__(self, request: Any, session: MemberSession[RelayedSessions], context: GatewayContext) -> None:
         self._request = request
         self._session = session
         self._context = context
-        self._is_fetch = isinstance(request, share_fetch.ShareFetchRequest)
         self._is_closing = request.share_session_epoch == CLOSING_EPOCH
-        self._acquires = self._is_fetch and not (self._is_closing or request.is_renew_ack)
-        self._messages: Any = share_fetch if self._is_fetch else share_acknowledge
-        self._wanted: dict[int, set[PartitionKey]] = defaultdict(set)
-        self._verdicts: dict[int, dict[PartitionKey, list[Any]]] = defaultdict(dict)
+        self._verdicts: dict[int, _Verdicts] = defaultdict(dict)
         self._results: dict[PartitionKey, Any] = {}
         self._has_news = False
-        """Whether a node has sent records or an error."""
-        self._has_failed = False
-        """Whether some partition doesn't exist, or the request to its leader has failed."""
+        """Whether a node has answered a fetch with records or an error."""
 
     async def answer(self) -> Any:
         run = self._context.slicer.run
         await run(self._route())
-        if self._acquires:
-            await self._acquire()
-        else:
-            nodes = self._verdicts.keys() | (self._session.own.nodes.keys() if self._is_closing else set())
-            await self._ask(dict.fromkeys(nodes, 0), 0)
+        await self._ask_leaders()
         return await run(self._response())
 
     def _route(self) -> Steps[None]:
-        """Find each partition's leader."""
+        """Find the leader of each acknowledged partition."""
         nodes = self._session.own.nodes
         upstreams = self._context.links.upstreams
         led = self._context.node.led
@@ -124,18 +125,166 @@ class _Relay:
                     self._verdicts[segment.leader].setdefault(key, []).extend(batches)
             yield
 
+    def _is_open(self, node_id: int, session: NodeSession) -> bool:
+        return session.link.failure is None and session.link is self._context.links.to(node_id)
+
+    async def _ask_leaders(self) -> None:
+        nodes = self._verdicts.keys() | (self._session.own.nodes.keys() if self._is_closing else set())
+        await self._ask(dict.fromkeys(nodes, 0), 0)
+
+    async def _ask(self, max_records: dict[int, int], wait_ms: int) -> None:
+        """Send a request to each node in ``max_records``, and merge all responses."""
+        if len(max_records) == 1:
+            node_id, count = next(iter(max_records.items()))
+            await self._ask_node(node_id, count, wait_ms)
+            return
+
+        asking = {
+            start_task(self._ask_node(node_id, count, wait_ms)): node_id for node_id, count in max_records.items()
+        }
+        waiting = set(asking)
+        try:
+            while waiting and not self._has_news:
+                _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            if wait_ms > 0:
+                for task in waiting:  # a node ends a forwarded fetch when another request follows
+                    link = self._context.links.to(asking[task])
+                    link.send([header(API_VERSIONS_KEY, 0, GATEWAY_CLIENT_ID)], lambda _: None)
+            await asyncio.gather(*asking)
+        finally:
+            for task in asking:
+                task.cancel()
+
+    async def _ask_node(self, node_id: int, max_records: int, wait_ms: int) -> None:
+        run = self._context.slicer.run
+        nodes = self._session.own.nodes
+        session = nodes.get(node_id)
+        if session is None:
+            session = nodes[node_id] = NodeSession(self._context.links.to(node_id))
+
+        verdicts = self._verdicts.pop(node_id, {})
+        request = await run(self._request_for(node_id, session, verdicts))
+        response = await self._send(node_id, request, max_records, wait_ms)
+
+        if isinstance(response, NoResponse) or response.error_code:
+            nodes.pop(node_id, None)
+            await run(self._merge_failure(node_id, verdicts, response))
+        else:
+            session.epoch = next_epoch(session.epoch)
+            await run(self._merge(response))
+
+    async def _send(self, node_id: int, request: Any, max_records: int, wait_ms: int) -> Any:
+        """The limits apply only to a request that acquires records."""
+        return await self._context.ask(node_id, request)
+
+    def _request_for(self, node_id: int, session: NodeSession, verdicts: _Verdicts) -> Steps[Any]:
+        epoch = CLOSING_EPOCH if self._is_closing else session.epoch
+        request = replace_fields(self._request, share_session_epoch=epoch)
+
+        entries = (
+            (key, self.new_partition(partition_index=key[1], acknowledgement_batches=batches))
+            for key, batches in verdicts.items()
+        )
+        request.topics = yield from by_topic(entries, _with_id(self.new_topic))
+        return request
+
+    def _merge(self, response: Any) -> Steps[None]:
+        for topic in response.responses:
+            for data in topic.partitions:
+                self._merge_partition(self._result((topic.topic_id, data.partition_index)), data)
+                yield
+
+    def _merge_partition(self, result: Any, data: Any) -> None:
+        result.error_code = data.error_code
+        result.error_message = data.error_message
+
+    def _merge_failure(self, node_id: int, verdicts: _Verdicts, response: Any) -> Steps[None]:
+        may_have_arrived = isinstance(response, NoResponse) and response.was_sent
+        error_class = RequestTimedOut if may_have_arrived else InvalidRecordState
+        for key in verdicts:
+            self._refuse(key, error_class(_why_failed(node_id, response)))
+            yield
+
+    def _result(self, key: PartitionKey) -> Any:
+        if key not in self._results:
+            self._results[key] = self.new_result(partition_index=key[1])
+        return self._results[key]
+
+    @abstractmethod
+    def _refuse(self, key: PartitionKey, error: KafkaError) -> None:
+        """Answer a partition's acknowledgements with an error."""
+
+    def _response(self) -> Steps[Any]:
+        if self._request.share_session_epoch == OPENING_EPOCH:
+            for key in list(self._session.partitions):
+                self._result(key)
+                yield
+
+        for result in self._results.values():
+            if NotLeaderOrFollower.code in (result.error_code, getattr(result, "acknowledge_error_code", 0)):
+                result.current_leader = self.new_leader(leader_id=-1, leader_epoch=-1)  # no hint
+            yield
+
+        node = self._context.node
+        configs = node.image.group_configs.get(self._session.group_id, {})
+        return self.new_response(
+            acquisition_lock_timeout_ms=group_configs.number("share.record.lock.duration.ms", configs, node.settings),
+            responses=(yield from by_topic(self._results.items(), _with_id(self.new_topic_result))),
+        )
+
+
+class _AcknowledgeRelay(_Relay):
+    """Relays a ShareAcknowledge."""
+
+    new_topic = share_acknowledge.AcknowledgeTopic
+    new_partition = share_acknowledge.AcknowledgePartition
+    new_response = share_acknowledge.ShareAcknowledgeResponse
+    new_topic_result = share_acknowledge.ShareAcknowledgeTopicResponse
+    new_result = share_acknowledge.PartitionData
+    new_leader = share_acknowledge.LeaderIdAndEpoch
+
+    def _refuse(self, key: PartitionKey, error: KafkaError) -> None:
+        result = self._result(key)
+        result.error_code = error.code
+        result.error_message = str(error)
+
+
+class _FetchRelay(_Relay):
+    """Relays a ShareFetch. It also keeps each leader's session up to date, and acquires records."""
+
+    new_topic = share_fetch.FetchTopic
+    new_partition = share_fetch.FetchPartition
+    new_response = share_fetch.ShareFetchResponse
+    new_topic_result = share_fetch.ShareFetchableTopicResponse
+    new_result = staticmethod(partial(share_fetch.PartitionData, records=b""))
+    new_leader = share_fetch.LeaderIdAndEpoch
+
+    def __init__(self, request: Any, session: MemberSession[RelayedSessions], context: GatewayContext) -> None:
+        super().__init__(request, session, context)
+        self._acquires = not (self._is_closing or request.is_renew_ack)
+        self._wanted: dict[int, set[PartitionKey]] = defaultdict(set)
+        self._has_failed = False
+        """Whether some partition doesn't exist, or the request to its leader has failed."""
+
+    def _route(self) -> Steps[None]:
+        """Also find the leader of each partition in the session."""
+        yield from super()._route()
         if not self._acquires:
             return
+
         for key in list(self._session.partitions):
-            segment = upstreams.open_segment(*key)
+            segment = self._context.links.upstreams.open_segment(*key)
             if segment is None:
-                self._fail(key, led.why_not_led(*key))
+                self._fail(key, self._context.node.led.why_not_led(*key))
             else:
                 self._wanted[segment.leader].add(key)
             yield
 
-    def _is_open(self, node_id: int, session: NodeSession) -> bool:
-        return session.link.failure is None and session.link is self._context.links.to(node_id)
+    async def _ask_leaders(self) -> None:
+        if self._acquires:
+            await self._acquire()
+        else:
+            await super()._ask_leaders()
 
     async def _acquire(self) -> None:
         request = self._request
@@ -181,116 +330,46 @@ class _Relay:
         shares = {node_id: (total + (own.shift + place) % count) // count for place, node_id in enumerate(leaders)}
         return {node_id: max(share, min(total, 1)) for node_id, share in shares.items()}
 
-    async def _ask(self, max_records: dict[int, int], wait_ms: int) -> None:
-        """Send a request to each node in ``max_records``, and merge all responses."""
-        if len(max_records) == 1:
-            node_id, count = next(iter(max_records.items()))
-            await self._ask_node(node_id, count, wait_ms)
-            return
-
-        asking = {
-            start_task(self._ask_node(node_id, count, wait_ms)): node_id for node_id, count in max_records.items()
-        }
-        waiting = set(asking)
-        try:
-            while waiting and not self._has_news:
-                _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-            if wait_ms > 0:
-                for task in waiting:  # a node ends a forwarded fetch when another request follows
-                    link = self._context.links.to(asking[task])
-                    link.send([header(API_VERSIONS_KEY, 0, GATEWAY_CLIENT_ID)], lambda _: None)
-            await asyncio.gather(*asking)
-        finally:
-            for task in asking:
-                task.cancel()
-
-    async def _ask_node(self, node_id: int, max_records: int, wait_ms: int) -> None:
-        run = self._context.slicer.run
-        nodes = self._session.own.nodes
-        session = nodes.get(node_id)
-        if session is None:
-            session = nodes[node_id] = NodeSession(self._context.links.to(node_id))
-
-        verdicts = self._verdicts.pop(node_id, {})
-        request = await run(self._request_for(node_id, session, verdicts))
+    async def _send(self, node_id: int, request: Any, max_records: int, wait_ms: int) -> Any:
         if self._acquires:
             request.max_records = max_records
             request.max_wait_ms = wait_ms if max_records else 0
+        return await super()._send(node_id, request, max_records, wait_ms)
 
-        response = await self._context.ask(node_id, request)
-        if isinstance(response, NoResponse) or response.error_code:
-            nodes.pop(node_id, None)
-            await run(self._merge_failure(node_id, verdicts, response))
-        else:
-            session.epoch = next_epoch(session.epoch)
-            await run(self._merge(response))
+    def _request_for(self, node_id: int, session: NodeSession, verdicts: _Verdicts) -> Steps[Any]:
+        wanted = self._wanted.get(node_id, set()) if self._acquires else session.partitions
+        added: _Verdicts = {key: [] for key in wanted - session.partitions}
+        forgotten = (session.partitions | verdicts.keys()) - wanted
+        session.partitions = wanted
 
-    def _request_for(self, node_id: int, session: NodeSession, verdicts: dict[PartitionKey, list[Any]]) -> Steps[Any]:
-        request = replace_fields(
-            self._request, share_session_epoch=CLOSING_EPOCH if self._is_closing else session.epoch
-        )
-        named: dict[PartitionKey, list[Any]] = dict(verdicts)
-        if self._is_fetch:
-            wanted = self._wanted.get(node_id, set()) if self._acquires else session.partitions
-            named = {key: [] for key in wanted - session.partitions} | named
-            forgotten = ((key, key[1]) for key in (session.partitions | verdicts.keys()) - wanted)
-            request.forgotten_topics_data = yield from by_topic(forgotten, _with_id(share_fetch.ForgottenTopic))
-            session.partitions = wanted
-            limits = request.max_bytes, self._context.bytes_per_client(), MAX_RESPONSE_BYTES
-            request.max_bytes = -(-min(limits) // max(len(self._wanted), 1))
+        request = yield from super()._request_for(node_id, session, added | verdicts)
+        entries = ((key, key[1]) for key in forgotten)
+        request.forgotten_topics_data = yield from by_topic(entries, _with_id(share_fetch.ForgottenTopic))
 
-        new_topic: Any = share_fetch.FetchTopic if self._is_fetch else share_acknowledge.AcknowledgeTopic
-        new_partition: Any = share_fetch.FetchPartition if self._is_fetch else share_acknowledge.AcknowledgePartition
-        entries = (
-            (key, new_partition(partition_index=key[1], acknowledgement_batches=batches))
-            for key, batches in named.items()
-        )
-        request.topics = yield from by_topic(entries, _with_id(new_topic))
+        limits = request.max_bytes, self._context.bytes_per_client(), MAX_RESPONSE_BYTES
+        request.max_bytes = -(-min(limits) // max(len(self._wanted), 1))
         return request
 
-    def _merge(self, response: Any) -> Steps[None]:
-        for topic in response.responses:
-            for data in topic.partitions:
-                result = self._result((topic.topic_id, data.partition_index))
-                result.error_code = data.error_code
-                result.error_message = data.error_message
-                if self._is_fetch:
-                    result.records = data.records
-                    result.acquired_records = data.acquired_records
-                    if data.acknowledge_error_code:
-                        result.acknowledge_error_code = data.acknowledge_error_code
-                        result.acknowledge_error_message = data.acknowledge_error_message
-                    self._has_news |= bool(data.acquired_records or data.error_code or data.acknowledge_error_code)
-                yield
+    def _merge_partition(self, result: Any, data: Any) -> None:
+        super()._merge_partition(result, data)
+        result.records = data.records
+        result.acquired_records = data.acquired_records
+        if data.acknowledge_error_code:
+            result.acknowledge_error_code = data.acknowledge_error_code
+            result.acknowledge_error_message = data.acknowledge_error_message
 
-    def _merge_failure(self, node_id: int, verdicts: dict[PartitionKey, list[Any]], response: Any) -> Steps[None]:
-        is_lost = isinstance(response, NoResponse)
-        reason = response.reason if is_lost else f"node {node_id} refused: {response.error_message}"
-        for key in verdicts:
-            error_class = RequestTimedOut if is_lost and response.was_sent else InvalidRecordState
-            self._refuse(key, error_class(reason))
-            yield
+        self._has_news |= bool(data.acquired_records or data.error_code or data.acknowledge_error_code)
+
+    def _merge_failure(self, node_id: int, verdicts: _Verdicts, response: Any) -> Steps[None]:
+        yield from super()._merge_failure(node_id, verdicts, response)
         for key in self._wanted.get(node_id, ()):
-            self._fail(key, NotLeaderOrFollower(reason))
+            self._fail(key, NotLeaderOrFollower(_why_failed(node_id, response)))
             yield
-
-    def _result(self, key: PartitionKey) -> Any:
-        result = self._results.get(key)
-        if result is None:
-            result = self._results[key] = self._messages.PartitionData(partition_index=key[1])
-            if self._is_fetch:
-                result.records = b""
-        return result
 
     def _refuse(self, key: PartitionKey, error: KafkaError) -> None:
-        """Answer a partition's acknowledgements with an error."""
         result = self._result(key)
-        if self._is_fetch:
-            result.acknowledge_error_code = error.code
-            result.acknowledge_error_message = str(error)
-        else:
-            result.error_code = error.code
-            result.error_message = str(error)
+        result.acknowledge_error_code = error.code
+        result.acknowledge_error_message = str(error)
 
     def _fail(self, key: PartitionKey, error: KafkaError) -> None:
         result = self._result(key)
@@ -298,26 +377,9 @@ class _Relay:
         result.error_message = str(error)
         self._has_failed = True
 
-    def _response(self) -> Steps[Any]:
-        if self._request.share_session_epoch == OPENING_EPOCH:
-            for key in list(self._session.partitions):
-                self._result(key)
-                yield
 
-        for result in self._results.values():
-            if NotLeaderOrFollower.code in (result.error_code, getattr(result, "acknowledge_error_code", 0)):
-                result.current_leader = self._messages.LeaderIdAndEpoch(leader_id=-1, leader_epoch=-1)  # no hint
-            yield
-
-        node = self._context.node
-        messages = self._messages
-        configs = node.image.group_configs.get(self._session.group_id, {})
-        new_topic = messages.ShareFetchableTopicResponse if self._is_fetch else messages.ShareAcknowledgeTopicResponse
-        new_response = messages.ShareFetchResponse if self._is_fetch else messages.ShareAcknowledgeResponse
-        return new_response(
-            acquisition_lock_timeout_ms=group_configs.number("share.record.lock.duration.ms", configs, node.settings),
-            responses=(yield from by_topic(self._results.items(), _with_id(new_topic))),
-        )
+def _why_failed(node_id: int, response: Any) -> str:
+    return response.reason if isinstance(response, NoResponse) else f"node {node_id} refused: {response.error_message}"
 
 
 def _with_id(new_topic: Any) -> Any:
