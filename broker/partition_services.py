@@ -106,7 +106,7 @@ class PartitionServices:
             files=store.files,
         )
         self.cleaner = Cleaner(parts, lambda: self.repair().changes, store, self.led)
-        self._scrubber = Scrubber(parts, store, lambda: self.repair().transfers)
+        self._scrubber = Scrubber(parts, store, lambda: self.repair().transfers.local)
 
         self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []

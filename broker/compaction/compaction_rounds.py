@@ -24,7 +24,7 @@ from walrusmq.broker.metadata.tails import held_from
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.scan import CorruptLog
@@ -407,7 +407,7 @@ class CompactionRounds:
                 new = await self._read(partition, pieces, partial(write, pieces, generation))
             finally:
                 if new is None:  # no other node knows the number, so the next attempt may use it again
-                    self._changes.transfers.abandon(name, generation)
+                    self._changes.transfers.kept.abandon(name, generation)
             if new is None:
                 return None
             try:
@@ -420,7 +420,7 @@ class CompactionRounds:
         except (StaleCompaction, StaleMove, UnknownTopicId) as error:
             raise _SegmentsGone from error
         finally:
-            self._changes.transfers.kept_generations(name)
+            self._changes.transfers.kept.forget_outdated(name)
         return new
 
     async def _record(
@@ -489,7 +489,11 @@ class CompactionRounds:
         except (FileNotFoundError, CorruptLog) as error:
             for segment in segments:
                 current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
-                if current is None or current.segment != segment or await self._changes.transfers.was_repaired(current):
+                if (
+                    current is None
+                    or current.segment != segment
+                    or await self._changes.transfers.local.was_repaired(current)
+                ):
                     raise _SegmentsGone from error
                 if await self._is_lost(partition, segment):
                     logger.error("%s is compacted without segment %d, whose only log is gone", partition, segment.id)

@@ -111,7 +111,7 @@ class ObjectStore:
         self._periodic_snapshots = Tasks(logger)
         partitions.cleaner.use_object_store(rewrites.cleaner_limit)
         partitions.remote_reads.use_object_store(self._reads)
-        partitions.repair().transfers.use_object_store(downloads)
+        partitions.repair().transfers.stored.use(downloads)
 
     def start(self) -> None:
         """Call this once the partitions are open, before anything reads them."""

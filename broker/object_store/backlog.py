@@ -21,7 +21,7 @@ from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.object_store.tails import usable_tails
 from walrusmq.broker.object_store.waiting import UploadLag
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.work_queue import WorkQueue

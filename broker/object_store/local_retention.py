@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.commands import RolloverSegment, SetHolders
 from walrusmq.broker.metadata.reserve_shares import Share
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.timing.clock import is_dated
 from walrusmq.runtime.work.work_queue import WorkQueue

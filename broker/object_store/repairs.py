@@ -24,7 +24,7 @@ from walrusmq.broker.object_store.scans import pages_of, partition_at, partition
 from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.repair.holder_changes import refusals
 from walrusmq.broker.repair.replica_repair import write_generation
-from walrusmq.broker.repair.transfers import find_sealed, name_of
+from walrusmq.broker.repair.segment_names import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.work.tasks import SharedWork
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
@@ -72,6 +72,7 @@ class Repairs:
         self._files = files
         self._changes = changes
         self._transfers = changes.transfers
+        self._local = changes.transfers.local
         self._claim = claim
         self._downloads = downloads
         self._health = health
@@ -188,7 +189,7 @@ class Repairs:
         """Rewrite the segment with only its intact batches. The corrupt bytes are kept in a separate local file."""
         changes = self._changes
         name = name_of(current)
-        folder = self._transfers.folder_of(current)
+        folder = self._local.folder_of(current)
         old = current.segment
         confirmed = changes.own_confirmation()
         kept_bytes = 0
@@ -196,7 +197,7 @@ class Repairs:
         if await self._download_rest(current):
             write = partial(salvage, self._files, folder, old, old.generation)
             current, (new, _) = await write_generation(changes, current, write)
-            await self._transfers.run(name, partial(folder.set_aside_corrupt, old.id, old.generation))
+            await self._local.run(name, partial(folder.set_aside_corrupt, old.id, old.generation))
             if kept_bytes := new.size_bytes:
                 await changes.record(current, confirmed, confirmed, new)
 
@@ -225,22 +226,22 @@ class Repairs:
         """Append the rest of the object to this node's file, without verifying it. Returns the file's size."""
         segment = current.segment
         name = name_of(current)
-        folder = self._transfers.folder_of(current)
+        folder = self._local.folder_of(current)
         await self._downloads.check_steady(segment)
-        position = await self._transfers.download_rest(current)
+        position = await self._transfers.stored.download_rest(current)
 
         if position and segment.abort_count:
             with suppress(CorruptObject):  # without the table, only the aborts that the metadata knows stay aborted
                 aborts = (await self._downloads.table(segment)).aborts
                 path = folder.file(segment.id, ABORTS, segment.generation)
-                await self._transfers.run(
+                await self._local.run(
                     name, partial(write_aborts, self._files, path, aborts, position, segment.end_offset)
                 )
         return position
 
     async def _local_bytes(self, current: LocalSegment) -> int:
-        path = self._transfers.folder_of(current).log_of(current.segment)
-        return await self._transfers.run(name_of(current), partial(self._files.size_of, path)) or 0
+        path = self._local.folder_of(current).log_of(current.segment)
+        return await self._local.run(name_of(current), partial(self._files.size_of, path)) or 0
 
     def scrub_pause_s(self) -> float:
         delay_s = self._parts.settings.remote_storage_delete_delay_ms / 1000

@@ -33,7 +33,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
 from walrusmq.broker.metadata.store_claim import ClaimStore
-from walrusmq.broker.repair.transfers import SegmentName
+from walrusmq.broker.repair.segment_names import SegmentName
 from walrusmq.protocol.features import Feature
 from walrusmq.segments.segment import place_of
 

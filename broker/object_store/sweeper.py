@@ -17,7 +17,7 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreErro
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.listings import Listings, unnamed_among
 from walrusmq.broker.object_store.scans import partitions_of
-from walrusmq.broker.repair.transfers import find_sealed, name_of
+from walrusmq.broker.repair.segment_names import find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.timing.time_slicer import Steps, batches
 

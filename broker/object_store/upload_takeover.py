@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from walrusmq.broker.repair.transfers import SegmentName
+    from walrusmq.broker.repair.segment_names import SegmentName
     from walrusmq.runtime.timing.time_slicer import Steps
 
 TAKEOVER_DELAY_S = 20.0

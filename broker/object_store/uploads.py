@@ -31,7 +31,7 @@ from walrusmq.broker.object_store.local_retention import frees_space
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.turns import random_name
 from walrusmq.broker.object_store.upload_takeover import Rank, UploadTakeover
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.work.background import Background
@@ -242,7 +242,7 @@ class Uploads:
 
     async def _report_corruption(self, current: LocalSegment, error: Exception) -> None:
         try:
-            if await self._changes.transfers.was_repaired(current):
+            if await self._changes.transfers.local.was_repaired(current):
                 return
         except OSError as unreadable:
             error = unreadable
@@ -256,7 +256,7 @@ class Uploads:
         folder = await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
         if self._parts.me.node_id in segment.holders:
-            path = self._changes.transfers.folder_of(current).log_of(segment)
+            path = self._changes.transfers.local.folder_of(current).log_of(segment)
             parts = self.parts_of(LogBlocks(self._files, path, segment))
         else:
             parts = self._downloads.parts(segment)

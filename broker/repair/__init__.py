@@ -5,6 +5,9 @@ A *holder* is a node that the metadata lists as having a replica of a segment.
 - On a partition's leader, ``reconciler`` decides which holders to add or drop, and ``holder_changes`` does it.
   ``takers`` are the nodes that get the segments of a lost node.
 - On each holder, ``inventory``, ``scrubber`` and ``read_errors`` find corruption, and ``replica_repair`` handles it.
-- ``transfers`` copies a segment to this node through ``replica_reads``, if ``repair_space`` finds enough disk space.
+  ``inventory`` also removes obsolete logs: ``removal_rule`` decides, with the answers from ``repair_needs``.
+- ``transfers`` copies a segment to this node through ``replica_reads`` or ``stored_replicas``, if ``repair_space``
+  finds enough disk space. ``kept_logs`` protects the copy until the metadata lists it.
+- ``local_replicas`` does all work on the files, and ``segment_names`` finds a segment in the metadata.
 - ``before_replication`` supports a rolling upgrade from a release without replication.
 """

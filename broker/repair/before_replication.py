@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import Confirmation, MoveSegment
 from walrusmq.broker.metadata.transaction_facts import compaction_command
-from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, Transfers, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, name_of
+from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, Transfers
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, RequestTimedOut
 from walrusmq.protocol.features import Feature
@@ -76,15 +77,15 @@ class BeforeReplication:
         if segment.generation != request.generation or self._store.holds(segment):
             raise InvalidRequest(f"segment {segment.id} was compacted, or is already here")
 
-        transfers.keep(current, segment.generation)
+        transfers.kept.keep(current, segment.generation)
         try:
             if request.is_complete:
-                replica = await transfers.verify_replica(current)
-                await transfers.run(name, partial(replica.finish, request.written_ms))
+                replica = await transfers.local.verify_replica(current)
+                await transfers.local.run(name, partial(replica.finish, request.written_ms))
             elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
                 replica = await transfers.begin_replica(current)
-                await transfers.run(name, partial(replica.write_unverified, request.position, request.data))
-                transfers.register_folder(current)
+                await transfers.local.run(name, partial(replica.write_unverified, request.position, request.data))
+                transfers.local.register_folder(current)
         except OSError as error:
             raise KafkaStorageError(str(error)) from error
         return CopySegmentResponse()

@@ -16,7 +16,8 @@ from walrusmq.broker.metadata.commands import Confirmation, MergedPiece, SetHold
 from walrusmq.broker.metadata.image import StaleMove, TopicImage
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.placement.safety import Safety
-from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import BrokerNotAvailable, KafkaError, ReplicaNotAvailable, RequestTimedOut
 from walrusmq.protocol.features import Feature
@@ -174,7 +175,7 @@ class HolderChanges:
         """
         name = name_of(current)
         image = self._image
-        last = max(self.transfers.kept_generations(name) | {current.segment.generation})
+        last = max(self.transfers.kept.generations(name) | {current.segment.generation})
         if image.supports(Feature.REPLICATION) and image.applied_index <= last:
             # An earlier attempt has used this number. Record the same holders again, which advances the log index. It
             # also raises the segment's version, so the earlier attempt's command is refused if it still arrives.
@@ -184,9 +185,9 @@ class HolderChanges:
         if find_sealed(image, name) != current:
             raise StaleMove(f"segment {name.segment_id} has changed")
         generation = max(last + 1, image.applied_index if image.supports(Feature.REPLICATION) else 0)
-        self.transfers.keep(current, generation)
+        self.transfers.kept.keep(current, generation)
 
-        await self.transfers.run(name, lambda: None)  # an abandoned log with this number may be being removed
+        await self.transfers.local.run(name, lambda: None)  # an abandoned log with this number may be being removed
         return current, generation
 
     async def record(

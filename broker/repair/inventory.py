@@ -1,20 +1,18 @@
 """Compares this node's files of sealed segments with the cluster metadata (the *image*).
 
 All segments are checked at startup, and each again when a metadata command changes it. A log that is longer than its
-sealed size is truncated, an obsolete log is removed, and a corrupt log is passed to ``replica_repair``. Compaction
-rewrites logs, so a segment may have files of several *generations*.
+sealed size is truncated, and a corrupt log is passed to ``replica_repair``. ``removal_rule`` decides about a log that
+the metadata doesn't list for this node. Compaction rewrites logs, so a segment may have files of several *generations*.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from bisect import bisect_left, bisect_right
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
@@ -25,23 +23,32 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
-from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
+from walrusmq.broker.repair.removal_rule import (
+    Evidence,
+    Origin,
+    UnlistedLog,
+    Verdict,
+    find_origin,
+    judge,
+    sharing_segments,
+)
+from walrusmq.broker.repair.repair_needs import RepairNeeds
 from walrusmq.broker.repair.replica_repair import ReplicaRepair
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.sealed.local_segments import LocalSegment
-from walrusmq.segments.sealed.replica_files import cut, first_offsets_in, is_of_another_segment
-from walrusmq.segments.segment import SealedSegment, merged_over, place_of
+from walrusmq.segments.sealed.replica_files import cut, first_offsets_in
+from walrusmq.segments.segment import SealedSegment, place_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
-    from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+    from walrusmq.broker.metadata.image import TopicImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.holder_changes import HolderChanges
     from walrusmq.broker.repair.replica_reads import ReplicaReads
@@ -74,6 +81,30 @@ class _Findings:
     The log is then set aside instead of deleted.
     """
 
+    def expect(self, generations: Iterable[int]) -> None:
+        """Note that these generations may have a log here."""
+        for generation in generations:
+            self.unneeded_since_s.setdefault(generation, None)
+
+
+class _Check(NamedTuple):
+    """A segment as its check found it at the beginning."""
+
+    name: SegmentName
+    topic: TopicImage
+    current: LocalSegment | None
+    folder: PartitionFolder
+    findings: _Findings
+
+
+class _Outcome(NamedTuple):
+    """What a check leaves to do, besides its findings."""
+
+    is_outdated: bool = False
+    """Whether the metadata changed while the logs were measured."""
+    delays_s: Sequence[float] = ()
+    """How long each of the delayed removals must still wait."""
+
 
 class Inventory:
     """Keeps the files of the sealed segments that the cluster needs from this node, and reports the corrupt ones.
@@ -92,10 +123,12 @@ class Inventory:
         self._parts = parts
         self._image = parts.image
         self._store = store
-        self._transfers = changes.transfers
-        self._transfers.on_abandoned = self._check_abandoned
+        self._local = changes.transfers.local
+        self._kept = changes.transfers.kept
+        self._kept.on_abandoned = self._check_abandoned
         self._log_config = log_config
         self.replica_repair = ReplicaRepair(parts, store, changes, replica_reads)
+        self._needs = RepairNeeds(parts.image, store, changes.transfers, self.replica_repair, self._is_corrupt)
 
         self._tasks = Tasks(logger)
         self._checks = WorkQueue(
@@ -171,6 +204,10 @@ class Inventory:
             self._add(name, (), URGENT)
         return True
 
+    def _is_corrupt(self, name: SegmentName) -> bool:
+        findings = self._findings.get(name)
+        return findings is not None and bool(findings.corruption)
+
     def _record_corruption(
         self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str
     ) -> None:
@@ -186,7 +223,7 @@ class Inventory:
             self._store.held.forget((*name, segment.generation))
 
             # The change has outdated the segment's marks, which compaction may forget before the check runs.
-            self._add(name, [segment.generation, *self._transfers.known_generations(name)])
+            self._add(name, [segment.generation, *self._kept.known_generations(name)])
 
     def _sealed(self, command: RolloverSegment, segment: SealedSegment) -> None:
         if not (segment.size_bytes and self._store.holds(segment)):
@@ -215,19 +252,18 @@ class Inventory:
             self._changed(command, [segment])
 
     async def _check_kept(self) -> None:
-        async for name in self._parts.slicer.each(self._transfers.kept_segments()):
+        async for name in self._parts.slicer.each(self._kept.segments()):
             self._add(name, ())
 
     def _check_abandoned(self, name: SegmentName, generation: int) -> None:
         findings = self._findings.setdefault(name, _Findings())
-        findings.unneeded_since_s.setdefault(generation, None)
+        findings.expect([generation])
         if name not in self._checks:  # a repair that has failed keeps its backoff
             self._checks.add(name, USUAL)
 
     def _add(self, name: SegmentName, generations: Iterable[int], rank: int = USUAL) -> None:
         findings = self._findings.setdefault(name, _Findings())
-        for generation in generations:
-            findings.unneeded_since_s.setdefault(generation, None)
+        findings.expect(generations)
         self._checks.add(name, rank)
 
     async def _list_all(self, _: None) -> None:
@@ -294,7 +330,7 @@ class Inventory:
     async def _check_segment(self, name: SegmentName) -> None:
         findings = self._findings.setdefault(name, _Findings())
         try:
-            wait_s = await self._put_in_order(name, findings)
+            outcome = await self._put_in_order(name, findings)
         except (KafkaError, OSError) as error:
             if self._checks.retry(name, USUAL) >= RETRY_POLICY.longest_s:
                 self.replica_repair.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
@@ -304,40 +340,34 @@ class Inventory:
             return
 
         self._mismatched.discard(name)
-        if wait_s:
-            self._checks.add_later(name, min(wait_s, RETRY_POLICY.longest_s), USUAL)
-        elif wait_s is not None or findings.unneeded_since_s or findings.corruption:
+        if outcome.delays_s:
+            self._checks.add_later(name, min(*outcome.delays_s, RETRY_POLICY.longest_s), USUAL)
+        elif outcome.is_outdated or findings.unneeded_since_s or findings.corruption:
             self._checks.retry(name, USUAL)
         else:
             del self._findings[name]
 
-    async def _put_in_order(self, name: SegmentName, findings: _Findings) -> float | None:
-        """Truncate, repair or remove a segment's files as needed. Raises KafkaError, OSError.
-
-        Returns the seconds until a delayed removal is due, 0 if the check must be repeated, and otherwise None.
-        """
-        transfers = self._transfers
+    async def _put_in_order(self, name: SegmentName, findings: _Findings) -> _Outcome:
+        """Truncate, repair or remove a segment's files as needed. Raises KafkaError, OSError."""
         since_s = findings.unneeded_since_s
-        since_s.update(dict.fromkeys(transfers.known_generations(name) - since_s.keys()))
+        findings.expect(self._kept.known_generations(name))
+        self._kept.forget_outdated(name)
+
         topic = self._image.topics.get(name.topic_id)
-        current = find_sealed(self._image, name)
-        transfers.kept_generations(name)  # forgets the outdated marks
         if topic is None or name.partition >= len(topic.partitions):
             since_s.clear()
             findings.corruption.clear()
-            return None
+            return _Outcome()
 
         # Measure the logs of all generations that may be here.
+        current = find_sealed(self._image, name)
         folder = self._store.folder_of(topic.name, topic.id, name.partition)
         asked = set(since_s)
         if current is not None:
             asked.add(current.segment.generation)
-        if (thread := self._store.resources.file_thread(folder)).is_busy:
-            await thread.drained()  # this node may have followed the segment, and still be writing
-        await transfers.set_aside_surplus(name)
-        sizes = await transfers.run(name, partial(self._sizes, folder, name.segment_id, asked))
+        sizes = await self._measure(name, folder, asked)
         if find_sealed(self._image, name) != current or name.topic_id not in self._image.topics:
-            return 0.0
+            return _Outcome(is_outdated=True)
 
         # Check the log that the metadata lists for this node.
         held = current if current is not None and self._store.holds(current.segment) else None
@@ -348,23 +378,27 @@ class Inventory:
             size = sizes.pop(held.segment.generation, 0)
             since_s.pop(held.segment.generation, None)
             if not await self._check_held(held, folder, findings, size, sizes):
-                return None
+                return _Outcome()
 
         # Remove the other logs, unless a transfer keeps them.
-        kept = transfers.kept_generations(name)
+        kept = self._kept.generations(name)
         for generation in asked - sizes.keys() - kept:
             since_s.pop(generation, None)
-        since_s.update(dict.fromkeys(sizes.keys() - since_s.keys()))
+        findings.expect(sizes)
 
-        waits_s = []
-        for generation in sizes.keys() - kept:
-            wait_s = await self._remove_unneeded(topic, name, current, generation, sizes[generation], findings)
-            if wait_s is not None:
-                waits_s.append(wait_s)
+        unlisted = {generation: sizes[generation] for generation in sizes.keys() - kept}
+        outcome = await self._remove_unneeded(_Check(name, topic, current, folder, findings), unlisted)
+        if held is None and not since_s and not self._kept.generations(name):
+            await self._local.run(name, partial(folder.remove_companions, name.segment_id))
+        return outcome
 
-        if held is None and not since_s and not transfers.kept_generations(name):
-            await transfers.run(name, partial(folder.remove_companions, name.segment_id))
-        return min(waits_s, default=None)
+    async def _measure(self, name: SegmentName, folder: PartitionFolder, generations: set[int]) -> dict[int, int]:
+        """The sizes of those generations that have a log here, once they are safe to cut. Raises OSError."""
+        if (thread := self._store.resources.file_thread(folder)).is_busy:
+            await thread.drained()  # this node may have followed the segment, and still be writing
+
+        await self._local.set_aside_surplus(name)
+        return await self._local.run(name, partial(self._sizes, folder, name.segment_id, generations))
 
     def _sizes(self, folder: PartitionFolder, segment_id: int, generations: Iterable[int]) -> dict[int, int]:
         sizes = {
@@ -406,7 +440,7 @@ class Inventory:
         if size > segment.size_bytes > 0:
             path = folder.log_of(segment)
             logger.info("%s is cut from %d to the %d bytes at which it was sealed", path, size, segment.size_bytes)
-            await self._transfers.run(name, partial(cut, self._store.files, path, segment.size_bytes))
+            await self._local.run(name, partial(cut, self._store.files, path, segment.size_bytes))
         return True
 
     async def _repair(self, held: LocalSegment, folder: PartitionFolder, findings: _Findings) -> None:
@@ -418,9 +452,9 @@ class Inventory:
         name = name_of(held)
         own = held.segment.generation
         since_s = findings.unneeded_since_s
-        sizes = await self._transfers.run(name, partial(self._sizes, folder, name.segment_id, {0, own, *since_s}))
+        sizes = await self._local.run(name, partial(self._sizes, folder, name.segment_id, {0, own, *since_s}))
         size = sizes.pop(own, 0)
-        since_s.update(dict.fromkeys(sizes.keys() - since_s.keys()))
+        findings.expect(sizes)
         if find_sealed(self._image, name) != held:
             return  # the change has queued another check
 
@@ -429,120 +463,71 @@ class Inventory:
         await self.replica_repair.repair(held, has_bytes=size > 0, spare_generation=spare)
         findings.corruption.clear()
 
-    async def _remove_unneeded(
-        self,
-        topic: TopicImage,
-        name: SegmentName,
-        current: LocalSegment | None,
-        generation: int,
-        size: int,
-        findings: _Findings,
-    ) -> float | None:
-        """Remove a log that the metadata doesn't list for this node, unless a repair may need it.
+    async def _remove_unneeded(self, check: _Check, sizes: dict[int, int]) -> _Outcome:
+        """Carry out the verdict on each of these generations. Raises KafkaError, OSError."""
+        delays_s = []
+        for generation, size in sizes.items():
+            found = await self._gather_evidence(check, generation, size)
+            match judge(found):
+                case Verdict.REMOVE:
+                    await self._dispose(check, generation, check.folder.remove_log)
+                case Verdict.SET_ASIDE:
+                    await self._dispose(check, generation, check.folder.set_aside_unknown)
+                case Verdict.WAIT:
+                    delays_s.append(found.delay_left_s)
+                case verdict:
+                    assert verdict is Verdict.KEEP, "each question was answered"
+        return _Outcome(delays_s=delays_s)
 
-        The removal waits for ``file.delete.delay.ms``. Until then, this returns the seconds that are left.
-        """
-        folder = self._store.folder_of(topic.name, topic.id, name.partition)
+    async def _gather_evidence(self, check: _Check, generation: int, size: int) -> Evidence:
+        """Read a log's beginning, and answer the rule's questions. Raises KafkaError, OSError."""
+        if not size:
+            return Evidence(Origin.NO_RECORDS)
+
+        name, topic, current, folder, findings = check
         config = self._log_config(topic)
-        partition = topic.partitions[name.partition]
-        log = (name.segment_id, generation)
-        work = partial(folder.remove_log, *log)
+        path = folder.file(name.segment_id, LOG, generation)
+        offsets = await self._local.run(name, partial(first_offsets_in, self._store.files, path))
+        log = UnlistedLog(
+            segment_id=name.segment_id,
+            generation=generation,
+            first_offsets=offsets,
+            partition=topic.partitions[name.partition],
+            segment=None if current is None else current.segment,
+            is_topic_compacted=config.compaction is not None,
+            may_be_unknown=findings.may_be_unknown,
+        )
+        found = Evidence(find_origin(log))
 
-        if size:
-            read = partial(first_offsets_in, self._store.files, folder.file(name.segment_id, LOG, generation))
-            offsets = await self._transfers.run(name, read)
-            sharing = _sharing(partition, name.segment_id, offsets, may_be_merged=generation > 0)
-            if sharing and (current is None or config.compaction is not None):
-                is_known = True
-            elif current is not None:
-                is_known = not is_of_another_segment(offsets, current.segment)
-            elif not offsets:
-                is_known = False
-            else:
-                has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, offsets[-1])
-                is_known = (has_left and not findings.may_be_unknown) or offsets[-1] < partition.log_start_offset
-
-            if not is_known:
-                work = partial(folder.set_aside_unknown, *log)
-            elif (current is not None and await self._is_needed(current, generation, size)) or (
-                await self._is_any_in_need(topic, name.partition, sharing)
-            ):
+        if judge(found) is Verdict.ASK_HOLDERS:
+            sharing = sharing_segments(log)
+            is_needed = current is not None and await self._needs.is_needed(current, generation, size)
+            if is_needed or await self._needs.is_any_in_need(topic, name.partition, sharing):
                 findings.unneeded_since_s[generation] = None
-                return None
-            elif not (self._is_leaving() or self._parts.disk.is_full()):  # a leaving node may be gone after the delay
-                now_s = asyncio.get_running_loop().time()
-                since_s = findings.unneeded_since_s[generation] or now_s
-                findings.unneeded_since_s[generation] = since_s
-                if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
-                    return wait_s
+                return found._replace(is_needed=True)
 
-            if is_known and current is not None and await self._is_last_replica(current):
-                return None
+            found = found._replace(is_needed=False, delay_left_s=self._count_down(findings, generation, config))
 
-        if find_sealed(self._image, name) == current and generation not in self._transfers.kept_generations(name):
-            await self._transfers.run(name, work)
-            del findings.unneeded_since_s[generation]
-        return None
+        if judge(found) is Verdict.ASK_STORE:
+            is_last = current is not None and await self._needs.is_last_replica(current)
+            found = found._replace(is_last_replica=is_last)
+        return found
 
-    async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
-        """Whether a repair may need this log, although the metadata doesn't list it. Raises KafkaError, OSError."""
-        image = self._image
-        segment = current.segment
-        # For a segment in the object store, `_is_last_replica` decides, just before the removal.
-        if self._store.holds(segment) or not segment.size_bytes or segment.stored_key:
-            return False
+    def _count_down(self, findings: _Findings, generation: int, config: LogConfig) -> float:
+        """Begin an unneeded log's ``file.delete.delay.ms`` unless it has begun. Returns the seconds that are left."""
+        if self._is_leaving() or self._parts.disk.is_full():  # a leaving node may be gone after the delay
+            return 0.0
 
-        is_current = generation == segment.generation
-        if not await self.replica_repair.is_held_elsewhere(current):
-            if is_current and size >= segment.size_bytes:
-                await self.replica_repair.adopt(current)
-            return True
-        return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
+        now_s = asyncio.get_running_loop().time()
+        since_s = findings.unneeded_since_s[generation] or now_s
+        findings.unneeded_since_s[generation] = since_s
+        return since_s + config.file_delete_delay_ms / 1000 - now_s
 
-    async def _is_any_in_need(self, topic: TopicImage, index: int, segments: Iterable[SealedSegment]) -> bool:
-        """Whether a log from before or after a merge may be the last replica of one. Raises KafkaError, OSError."""
-        for segment in segments:
-            other = LocalSegment(topic.name, topic.id, index, segment)
-            if self._store.holds(segment):
-                size = await self._transfers.size_of(other)
-                findings = self._findings.get(name_of(other))
-                if size < segment.size_bytes or (findings is not None and findings.corruption):
-                    return True
-            elif await self._is_needed(other, -1, 0) or await self._is_last_replica(other):
-                return True
-        return False
+    async def _dispose(self, check: _Check, generation: int, how: Callable[[int, int], object]) -> None:
+        """Take a log out of its folder, unless a change has outdated the evidence. Raises OSError."""
+        name = check.name
+        if find_sealed(self._image, name) != check.current or generation in self._kept.generations(name):
+            return
 
-    async def _is_last_replica(self, current: LocalSegment) -> bool:
-        """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
-        segment = current.segment
-        stored = self._transfers.stored
-        if not segment.stored_key or self._store.holds(segment) or await self.replica_repair.is_held_elsewhere(current):
-            return False
-        return stored is None or not await stored.is_intact(segment)
-
-
-def _sharing(
-    partition: PartitionImage, segment_id: int, offsets: list[int], *, may_be_merged: bool
-) -> list[SealedSegment]:
-    """The segments with other ids whose records a log has: the merged segment of a piece, or a merged log's pieces."""
-    sealed = partition.sealed
-    whole = merged_over(partition.sealed, segment_id)
-    if whole is not None and (
-        not offsets or any(whole.first_offset <= offset < whole.end_offset for offset in offsets)
-    ):
-        return [whole]  # without offsets, it is a piece that a crash has torn
-    if not (offsets and may_be_merged):
-        return []
-
-    end = bisect_left(sealed, segment_id, key=attrgetter("id"))
-    return sealed[bisect_right(sealed, offsets[0], hi=end, key=attrgetter("end_offset")) : end]
-
-
-def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:
-    """Whether the segment was sealed empty: the partition's next segment begins at the same offset.
-
-    A member that was down at the time may still have batches of it.
-    """
-    place = bisect_right(partition.sealed, segment_id, key=attrgetter("id"))
-    later = partition.sealed[place] if place < len(partition.sealed) else partition.open
-    return later.id > segment_id and later.first_offset == first_offset
+        await self._local.run(name, partial(how, name.segment_id, generation))
+        del check.findings.unneeded_since_s[generation]

@@ -30,8 +30,8 @@ from walrusmq.broker.pacing.bursts import Bursts
 from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.broker.repair.takers import Takers
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import (
     BrokerNotAvailable,
     CorruptMessage,

@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.partition_sizes import total_replica_size
-from walrusmq.broker.repair.transfers import find_sealed, name_of
+from walrusmq.broker.repair.segment_names import find_sealed, name_of
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.work.tasks import SharedWork

@@ -20,7 +20,7 @@ from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.tails import with_aborts_of
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.protocol.features import Feature
@@ -65,6 +65,7 @@ class ReplicaRepair:
         self._store = store
         self._changes = changes
         self._transfers = changes.transfers
+        self._local = changes.transfers.local
         self._replica_reads = replica_reads
         self._given_up: dict[SegmentName, SealedSegment] = {}
         """The segments whose missing batches no node has, and that aren't salvaged: the file is gone, or the disk full.
@@ -163,7 +164,7 @@ class ReplicaRepair:
     async def undo_salvage(self, held: LocalSegment, generation: int) -> None:
         """Undo a salvage with the older log that is here again, if that is whole. Raises KafkaError, OSError."""
         name = name_of(held)
-        folder = self._transfers.folder_of(held)
+        folder = self._local.folder_of(held)
         files = self._store.files
         path = folder.file(name.segment_id, LOG, generation)
         segment = held.segment
@@ -175,7 +176,7 @@ class ReplicaRepair:
             # A backup from before the seal is intact too, but lacks the last batches.
             return _last_offset(files, path, segment) >= _last_offset(files, folder.log_of(segment), segment)
 
-        if await self._transfers.run(name, is_whole):
+        if await self._local.run(name, is_whole):
             await self._salvage(held, generation)
         else:
             await self._set_aside(held, generation)
@@ -188,7 +189,7 @@ class ReplicaRepair:
 
         partition = topic.partitions[held.index]
         files = self._store.files
-        folder = self._transfers.folder_of(held)
+        folder = self._local.folder_of(held)
         sealed = list(partition.sealed)
         open_id = partition.open.id
 
@@ -203,14 +204,14 @@ class ReplicaRepair:
             # An interrupted salvage begins again from the corrupt log.
             return [] if own and all(log.is_rewrite_of(held.segment) for log in found) else found + own
 
-        return await self._transfers.run(name_of(held), find)
+        return await self._local.run(name_of(held), find)
 
     async def _gather(self, held: LocalSegment, sources: list[StrayLog]) -> bool:
         """Record what these logs have of a segment as its new generation. False if they have nothing."""
         from walrusmq.segments.sealed.gathering import gather
 
         files = self._store.files
-        folder = self._transfers.folder_of(held)
+        folder = self._local.folder_of(held)
         old = held.segment
         confirmed = self._changes.own_confirmation()
         taken = [log for log in sources if log.segment_id == old.id]
@@ -249,8 +250,8 @@ class ReplicaRepair:
         try:  # a node that was a holder, or a follower, may still have the missing batches
             await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
         except CorruptMessage:
-            if self._transfers.tails_of(held):
-                has_log |= await self._transfers.download_rest(held) > 0
+            if self._transfers.stored.tails_of(held):
+                has_log |= await self._transfers.stored.download_rest(held) > 0
             try:
                 found = segment.generation if spare_generation is None else spare_generation
                 if sources:
@@ -269,7 +270,7 @@ class ReplicaRepair:
             return
 
         what = f"{held.topic}-{held.index} has lost offsets {segment.first_offset} to {segment.end_offset - 1}"
-        path = self._transfers.folder_of(held).log_of(segment)
+        path = self._local.folder_of(held).log_of(segment)
         if is_leaving:
             await self._changes.record(held, [])
             self._given_up.pop(name, None)
@@ -288,7 +289,7 @@ class ReplicaRepair:
         self, held: LocalSegment, new: SealedSegment, confirmed: Answers, found: int, *, is_corrupt: bool
     ) -> None:
         """Record what is left of a segment. Then set the log of generation ``found`` aside, if that is corrupt."""
-        path = self._transfers.folder_of(held).file(new.id, LOG, found)
+        path = self._local.folder_of(held).file(new.id, LOG, found)
         self._store.resources.salvaged_logs.add(path)
         try:
             await self._changes.record(held, confirmed if new.size_bytes else [], confirmed, new)
@@ -300,21 +301,21 @@ class ReplicaRepair:
             await self._set_aside(held, found)
 
     async def _set_aside(self, held: LocalSegment, generation: int) -> None:
-        work = partial(self._transfers.folder_of(held).set_aside_corrupt, held.segment.id, generation)
+        work = partial(self._local.folder_of(held).set_aside_corrupt, held.segment.id, generation)
         with suppress(FileNotFoundError):  # it may have been missing, or retention may have removed it
-            await self._transfers.run(name_of(held), work)
+            await self._local.run(name_of(held), work)
 
     async def _salvage(self, held: LocalSegment, found: int) -> bool:
         """Record the intact batches of generation ``found`` as a new generation. False if there are none."""
         from walrusmq.segments.sealed.compacted_files import describe_loss, salvage
 
         files = self._store.files
-        folder = self._transfers.folder_of(held)
+        folder = self._local.folder_of(held)
         old = held.segment
         path = folder.file(old.id, LOG, found)
         confirmed = self._changes.own_confirmation()
-        tails = self._transfers.tails_of(held)
-        known = with_aborts_of(tails, old, await self._transfers.size_of(held)) if tails else old
+        tails = self._transfers.stored.tails_of(held)
+        known = with_aborts_of(tails, old, await self._local.size_of(held)) if tails else old
 
         def write(generation: int) -> tuple[SealedSegment, int, str]:
             return *salvage(files, folder, known, found, generation), describe_loss(files, folder, old, found)
@@ -352,14 +353,14 @@ async def write_generation(
     held, generation = await changes.begin_generation(held)
     while any(log.generation == generation for log in taken):
         generation += 1
-        changes.transfers.keep(held, generation)
+        changes.transfers.kept.keep(held, generation)
 
     try:
-        return held, await changes.transfers.run(name_of(held), partial(write, generation))
+        return held, await changes.transfers.local.run(name_of(held), partial(write, generation))
     except OSError:
         # Free the generation number, which no other node has seen. Otherwise the next attempt would need a metadata
         # command to get a new number, and that command would trigger yet another attempt, without any pause.
-        changes.transfers.abandon(name_of(held), generation)
+        changes.transfers.kept.abandon(name_of(held), generation)
         raise
 
 

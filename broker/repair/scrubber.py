@@ -15,7 +15,7 @@ from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.repair.transfers import Transfers
+    from walrusmq.broker.repair.local_replicas import LocalReplicas
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.repair")
@@ -37,11 +37,11 @@ MIN_PAUSE_S = 0.1
 class Scrubber:
     """Verifies this node's sealed segments one after the other, at ``scrub.bytes.per.second``."""
 
-    def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Callable[[], Transfers]) -> None:
-        """``transfers`` is a function, so that the repair code isn't imported until the first pass."""
+    def __init__(self, parts: NodeParts, store: SegmentStore, local: Callable[[], LocalReplicas]) -> None:
+        """``local`` is a function, so that the repair code isn't imported until the first pass."""
         self._parts = parts
         self._store = store
-        self._transfers = transfers
+        self._local = local
         self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
         self._tasks = Tasks(logger)
 
@@ -76,21 +76,21 @@ class Scrubber:
                     yield (topic.id, index, segment.id) if self._store.holds(segment) else None
 
     async def _scrub(self, topic_id: bytes, index: int, segment_id: int) -> None:
-        from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+        from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
         from walrusmq.segments.sealed.replica_files import SealedReplica
 
         image = self._parts.image
-        transfers = self._transfers()
+        local = self._local()
         name = SegmentName(topic_id, index, segment_id)
         held = find_sealed(image, name)
         if held is None or not self._store.holds(held.segment):
             return
 
-        folder = transfers.folder_of(held)
+        folder = local.folder_of(held)
         replica = SealedReplica(self._store.files, folder, held.segment)
         while not replica.is_whole and find_sealed(image, name) == held:
             begin = replica.position
-            corruption = await transfers.run(name, replica.check)
+            corruption = await local.run(name, replica.check)
             self._parts.metrics.scrubbed_bytes += replica.position - begin
 
             # A read error may be temporary, so a single node doesn't give its only replica up. `ReadErrors` logs it.

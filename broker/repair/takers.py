@@ -14,7 +14,7 @@ from walrusmq.runtime.work.tasks import SharedWork
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.repair.transfers import SegmentName
+    from walrusmq.broker.repair.segment_names import SegmentName
 
 MAX_AGE_S = 10.0
 """Other leaders fill the same nodes. After this time, what they have copied is counted."""

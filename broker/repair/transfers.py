@@ -1,26 +1,23 @@
-"""Copies sealed segments to this node. It verifies the bytes that are already here, and fetches the rest.
-
-A *holder* is a node that the metadata lists as having a replica. A new replica isn't listed yet, so `Inventory` would
-remove it. It is therefore marked as *kept* until the segment's metadata changes. The mark needn't survive a restart,
-because the command that makes this node a holder is refused if the node has restarted.
-"""
+"""Copies sealed segments to this node. It verifies the bytes that are already here, and fetches the rest."""
 
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.holders import live_holders
-from walrusmq.broker.metadata.image import ClusterImage, StaleMove
-from walrusmq.broker.metadata.tails import Tail, of_segment
+from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.placement.holders import nearest_first
+from walrusmq.broker.repair.kept_logs import KeptLogs, Mark
+from walrusmq.broker.repair.local_replicas import LocalReplicas
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.stored_replicas import StoredReplicas
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     BrokerNotAvailable,
@@ -33,18 +30,11 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.disk.whole_files import write_whole
-from walrusmq.runtime.work.background import BackgroundPool
 from walrusmq.runtime.work.tasks import start_task
-from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
+from walrusmq.segments.log.partition_folder import GAPS, LOG
 from walrusmq.segments.sealed.local_segments import LocalSegment
-from walrusmq.segments.sealed.replica_files import (
-    PART_BYTES,
-    SealedReplica,
-    first_epoch_in,
-    first_offsets_in,
-    set_aside_surplus,
-)
-from walrusmq.segments.segment import STORE, SealedSegment, merge_pieces, merged_over, place_of
+from walrusmq.segments.sealed.replica_files import PART_BYTES, SealedReplica
+from walrusmq.segments.segment import STORE, SealedSegment, merge_pieces, place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -53,12 +43,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.repair")
 
-T = TypeVar("T")
 CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
 """Raises a KafkaError unless the node may take a replica that leaves it this much space."""
 
-THREADS = 8
-"""Several threads work on files, so that small segments share the disk's syncs, and don't wait for large ones."""
 MAX_SMALL_PULLS = 32
 MAX_LARGE_PULLS = 4
 """How many segments are fetched at once. A segment is large if it exceeds `PART_BYTES`."""
@@ -66,27 +53,6 @@ ANSWER_S = 2.0
 """How long a request waits for the metadata, and then for its transfer."""
 ASK_TIMEOUT_MS = 2 * ANSWER_S * 1000 + 3000
 """The requesting node's timeout. It covers both waits of `ANSWER_S`, and the network."""
-
-
-class StoredLogs(Protocol):
-    """The logs in the object store. All calls may raise KafkaError."""
-
-    async def read_log(self, segment: SealedSegment, position: int) -> bytes:
-        """The next part of the log. Empty if the object ends too soon."""
-
-    async def is_intact(self, segment: SealedSegment) -> bool:
-        """Verify the whole object now. A missing or corrupt object gets repaired, possibly from a local file."""
-
-    async def written_ms(self, segment: SealedSegment) -> int:
-        """When the log's file was written."""
-
-
-class SegmentName(NamedTuple):
-    """A segment of a partition."""
-
-    topic_id: bytes
-    partition: int
-    segment_id: int
 
 
 @dataclass(slots=True)
@@ -99,28 +65,6 @@ class Transfer:
     """The node that the bytes come from, or `STORE` for the object store. It is -1 until the first bytes arrive."""
 
 
-@dataclass(slots=True)
-class _Kept:
-    """Protects a log from removal while the segment's metadata equals ``current``, or ``work`` is running."""
-
-    current: SealedSegment
-    work: asyncio.Task[None] | None = None
-
-
-def name_of(held: LocalSegment) -> SegmentName:
-    return SegmentName(held.topic_id, held.index, held.segment.id)
-
-
-def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
-    """The segment's current metadata, if it is still part of its partition."""
-    topic = image.topics.get(name.topic_id)
-    if topic is None or not 0 <= name.partition < len(topic.partitions):
-        return None
-    sealed = topic.partitions[name.partition].sealed
-    place = place_of(sealed, name.segment_id)
-    return None if place is None else LocalSegment(topic.name, topic.id, name.partition, sealed[place])
-
-
 def _describe_failures(failures: dict[int, Exception]) -> list[str]:
     return [f"node {source}: {error}" for source, error in failures.items()]
 
@@ -128,8 +72,7 @@ def _describe_failures(failures: dict[int, Exception]) -> list[str]:
 class Transfers:
     """Completes and verifies this node's replicas of sealed segments.
 
-    A replica that this node has confirmed is kept until the segment changes. All work on one segment's files runs on
-    one thread, in order.
+    A replica that this node has confirmed is kept until the segment changes.
     """
 
     def __init__(
@@ -141,23 +84,17 @@ class Transfers:
         self._store = store
         self._replica_reads = replica_reads
 
-        self._threads = BackgroundPool("walrus-copies", THREADS)
         self._small_pulls = asyncio.Semaphore(MAX_SMALL_PULLS)
         self._large_pulls = asyncio.Semaphore(MAX_LARGE_PULLS)
-        self._kept: dict[SegmentName, dict[int, _Kept]] = {}
-        """By segment and generation."""
         self._running: set[asyncio.Task[None]] = set()
         self._throttle = Throttle(lambda: parts.settings.segment_copy_bytes_per_second)
         self.in_progress: dict[LogName, Transfer] = {}
-        self.stored: StoredLogs | None = None
-        self.on_abandoned: Callable[[SegmentName, int], None] | None = None
-        """Hears of each abandoned generation. A failing disk may have kept its writer from removing it."""
         self.is_serving = False
         """Whether this node accepts requests to copy segments. False during startup recovery, and after `stop`."""
 
-    def use_object_store(self, logs: StoredLogs) -> None:
-        """Copy from the object store too. The store depends on the repair services, so it is built later."""
-        self.stored = logs
+        self.local = LocalReplicas(parts.image, store)
+        self.stored = StoredReplicas(parts.image, store.files, self.local)
+        self.kept = KeptLogs(parts.image, self._running)
 
     async def stop(self) -> None:
         """Abandon the transfers. What they have written is used the next time."""
@@ -165,44 +102,7 @@ class Transfers:
         for task in self._running:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
-        await self._threads.stop()
-
-    def run(self, name: SegmentName, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Work on a segment's files on a thread, after all earlier work on them."""
-        return self._threads.of(name.partition + name.segment_id).run(work)
-
-    def folder_of(self, held: LocalSegment) -> PartitionFolder:
-        return self._store.folder_of(held.topic, held.topic_id, held.index)
-
-    def keep(self, current: LocalSegment, generation: int) -> None:
-        """Keep this generation of a segment's log until the segment changes."""
-        self._keep(current, generation)
-
-    def abandon(self, name: SegmentName, generation: int) -> None:
-        """Stop keeping a log that was never written, or that no other node has heard of."""
-        self._kept.get(name, {}).pop(generation, None)
-        if self.on_abandoned is not None:
-            self.on_abandoned(name, generation)
-
-    def kept_generations(self, name: SegmentName) -> set[int]:
-        """Return the generations (versions) of a segment's log that are still kept, and forget the outdated marks."""
-        current = find_sealed(self._image, name)
-        kept = {
-            generation: mark
-            for generation, mark in self._kept.pop(name, {}).items()
-            if (current is not None and mark.current == current.segment) or mark.work in self._running
-        }
-        if kept:
-            self._kept[name] = kept
-        return set(kept)
-
-    def known_generations(self, name: SegmentName) -> set[int]:
-        """Like `kept_generations`, but include the outdated marks, and forget none."""
-        return set(self._kept.get(name, ()))
-
-    def kept_segments(self) -> list[SegmentName]:
-        """The segments that have `known_generations`."""
-        return list(self._kept)
+        await self.local.stop()
 
     async def answer(self, request: HoldSegmentRequest, peer: Peer) -> HoldSegmentResponse:
         """See `hold`."""
@@ -233,15 +133,15 @@ class Transfers:
             work = partial(self._complete, replace(current, segment=new), [asker])
         elif not self._store.holds(segment):
             work = partial(self._complete, current, self._sources(segment))
-        elif request.must_verify or await self.size_of(current) < segment.size_bytes:
+        elif request.must_verify or await self.local.size_of(current) < segment.size_bytes:
             work = partial(self._verify, current)
         else:
             return HoldSegmentResponse(is_held=True)
 
-        kept = self._keep(current, request.generation)
-        if kept.work is None:
-            kept.work = self._begin(work())
-        return HoldSegmentResponse(is_held=await self._outcome(kept, ANSWER_S))
+        mark = self.kept.keep(current, request.generation)
+        if mark.work is None:
+            mark.work = self._begin(work())
+        return HoldSegmentResponse(is_held=await self._outcome(mark, ANSWER_S))
 
     def _pieces(self, name: SegmentName, first_id: int) -> list[SealedSegment]:
         sealed = self._image.partition(name.topic_id, name.partition).sealed
@@ -257,19 +157,11 @@ class Transfers:
         Raises CorruptMessage if a batch is corrupt or missing in all sources, ReplicaNotAvailable if a source that may
         have it is unreachable, and other KafkaErrors.
         """
-        kept = self._keep(current, current.segment.generation)
-        if kept.work is not None:  # let an earlier transfer end, and then try with these sources
-            await asyncio.wait([kept.work])
-        kept.work = self._begin(self._complete(current, sources))
-        await self._outcome(kept, None)
-
-    async def was_repaired(self, held: LocalSegment) -> bool:
-        """Verify this node's replica. Returns True if it is corrupt and a repair will follow. Raises OSError."""
-        try:
-            await self.verify_replica(held)
-        except CorruptMessage as corruption:
-            return self._store.resources.report_corruption(self.folder_of(held), held.segment, str(corruption))
-        return False
+        mark = self.kept.keep(current, current.segment.generation)
+        if mark.work is not None:  # let an earlier transfer end, and then try with these sources
+            await asyncio.wait([mark.work])
+        mark.work = self._begin(self._complete(current, sources))
+        await self._outcome(mark, None)
 
     async def restore_gaps(self, held: LocalSegment) -> None:
         """If this node lacks a compacted log's list of gaps, get it from another holder, unless none has it.
@@ -278,8 +170,8 @@ class Transfers:
         """
         image = self._image
         segment = held.segment
-        replica = SealedReplica(self._store.files, self.folder_of(held), segment)
-        if not segment.size_bytes or not await self.run(name_of(held), replica.lacks_gaps):
+        replica = SealedReplica(self._store.files, self.local.folder_of(held), segment)
+        if not segment.size_bytes or not await self.local.run(name_of(held), replica.lacks_gaps):
             return
 
         others = [
@@ -287,7 +179,7 @@ class Transfers:
         ]
         down = [f"node {node_id} is down" for node_id in others if not image.is_live(node_id)]
         failures = await self._pull_gaps(held, replica, list(filter(image.is_live, others)))
-        if await self.run(name_of(held), replica.lacks_gaps) and (
+        if await self.local.run(name_of(held), replica.lacks_gaps) and (
             why := "; ".join(down + _describe_failures(failures))
         ):
             raise ReplicaNotAvailable(f"segment {segment.id} needs the .gaps file of another holder ({why})")
@@ -313,13 +205,6 @@ class Transfers:
         me = self._parts.me.node_id
         return nearest_first(self._image, me, live_holders(self._image, segment), turn=segment.id + me)
 
-    def _keep(self, current: LocalSegment, generation: int) -> _Kept:
-        kept = self._kept.setdefault(name_of(current), {}).setdefault(generation, _Kept(current.segment))
-        if kept.current != current.segment and kept.work not in self._running:
-            kept.work = None
-        kept.current = current.segment
-        return kept
-
     def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         if not self.is_serving:
             work.close()
@@ -335,43 +220,27 @@ class Transfers:
         if not task.cancelled() and (error := task.exception()) and not isinstance(error, KafkaError | OSError):
             logger.error("completing a replica failed", exc_info=error)
 
-    async def _outcome(self, kept: _Kept, timeout_s: float | None) -> bool:
+    async def _outcome(self, mark: Mark, timeout_s: float | None) -> bool:
         """Whether the work has ended in time. Raises its error as a KafkaError."""
-        work = kept.work
+        work = mark.work
         assert work is not None
         await asyncio.wait([work], timeout=timeout_s)
         if not work.done():
             return False
 
-        if kept.work is work:
-            kept.work = None
+        if mark.work is work:
+            mark.work = None
         error = BrokerNotAvailable("it is stopping") if work.cancelled() else work.exception()
         if error is not None:
             raise error if isinstance(error, KafkaError) else KafkaStorageError(str(error))
         return True
 
-    async def size_of(self, held: LocalSegment) -> int:
-        """Return the size of the local log, or 0 if it is missing. Raises KafkaStorageError."""
-        path = self.folder_of(held).log_of(held.segment)
-        try:
-            return await self.run(name_of(held), partial(self._store.files.size_of, path)) or 0
-        except OSError as error:
-            raise KafkaStorageError(str(error)) from error
-
     async def _verify(self, held: LocalSegment) -> None:
         try:
-            await self.verify_replica(held)
+            await self.local.verify_replica(held)
         except CorruptMessage as corruption:
-            self._store.resources.report_corruption(self.folder_of(held), held.segment, str(corruption))
+            self._store.resources.report_corruption(self.local.folder_of(held), held.segment, str(corruption))
             raise
-
-    async def verify_replica(self, held: LocalSegment) -> SealedReplica:
-        """Read all of this node's replica. Raises CorruptMessage, OSError."""
-        replica = SealedReplica(self._store.files, self.folder_of(held), held.segment)
-        while not replica.is_whole:
-            if (corruption := await self.run(name_of(held), replica.check)) is not None:
-                raise CorruptMessage(corruption)
-        return replica
 
     async def _complete(self, held: LocalSegment, sources: Sequence[int]) -> None:
         log = LogName(*held.key)
@@ -384,98 +253,43 @@ class Transfers:
                 replica = await self.begin_replica(held)
                 failures = await self._pull_gaps(held, replica, sources)
                 is_cut_off = sources and all(isinstance(failures.get(source), TransportError) for source in sources)
-                if is_cut_off and not self._objects_of(held):
+                if is_cut_off and not self.stored.objects_of(held):
                     raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_describe_failures(failures))})")
 
                 while not replica.is_whole:
                     self._check_wanted(held)
-                    if await self.run(name_of(held), replica.check) is not None:
+                    if await self.local.run(name_of(held), replica.check) is not None:
                         await self._pull(transfer, replica, sources)
                     transfer.done_bytes = replica.position
 
                 is_undated = segment.max_timestamp < 0 and transfer.source != -1
                 written_ms = await self._written_ms(transfer.source, held) if is_undated else -1
-                await self.run(name_of(held), partial(replica.finish, written_ms))
+                await self.local.run(name_of(held), partial(replica.finish, written_ms))
             finally:
                 del self.in_progress[log]
                 if transfer.source != -1:
-                    self.register_folder(held)
+                    self.local.register_folder(held)
 
         self._parts.metrics.repaired_segments += 1
         if replica.was_corrupt:
             logger.warning("%s (%s) had damage, and was repaired from another replica", replica.path, held.topic)
 
-    async def set_aside_surplus(self, name: SegmentName) -> None:
-        """Save a log's batches beyond its sealed end, before the log is truncated or removed. Raises OSError.
-
-        This applies only after a failover in which all answering replicas had restarted. Their disks may have lost
-        acknowledged records, which this replica still has.
-        """
-        topic = self._image.topics.get(name.topic_id)
-        if topic is None or name.segment_id > topic.partitions[name.partition].unwitnessed_id:
-            return
-
-        partition = topic.partitions[name.partition]
-        current = find_sealed(self._image, name)
-        later = next((segment for segment in partition.sealed if segment.id > name.segment_id), partition.open)
-        end_offset = later.first_offset if current is None else current.segment.end_offset
-
-        folder = self._store.folder_of(topic.name, topic.id, name.partition)
-        files = self._store.files
-        path = folder.file(name.segment_id, LOG)
-        size = await self.run(name, partial(files.size_of, path))
-        sealed_bytes = 0 if current is None or current.segment.generation else current.segment.size_bytes
-        if not size or size <= sealed_bytes:
-            return
-
-        if (whole := merged_over(partition.sealed, name.segment_id)) is not None:  # the failover ended its epoch
-            epoch = await self.run(name, partial(first_epoch_in, files, path))
-            end_offset = next((span.first_offset for span in whole.epochs if span.epoch > epoch), whole.end_offset)
-
-        try:
-            await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset, sealed_bytes))
-        except OSError as error:
-            if error.errno != errno.ENOSPC or end_offset > partition.log_start_offset:
-                raise
-
-            offsets = await self.run(name, partial(first_offsets_in, files, path))
-            if not offsets or offsets[-1] >= partition.log_start_offset:  # it was sealed empty: nothing is deleted
-                raise
-
-            logger.error(
-                "%s (%s) is removed to free the full disk, since its records are deleted. It also has records from "
-                "offset %d on, and there is no room to set them aside. They were never acknowledged, unless the "
-                "other nodes' disks have lost them",
-                path,
-                topic.name,
-                end_offset,
-            )
-
     async def begin_replica(self, held: LocalSegment) -> SealedReplica:
         """Get ready to write a replica, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
         # This node may have been a follower of the segment, so wait for its pending writes.
-        await store.resources.file_thread(self.folder_of(held)).drained()
-        await self.set_aside_surplus(name_of(held))
+        await store.resources.file_thread(self.local.folder_of(held)).drained()
+        await self.local.set_aside_surplus(name_of(held))
         self._check_wanted(held)
-        replica = SealedReplica(store.files, self.folder_of(held), held.segment)
+        replica = SealedReplica(store.files, self.local.folder_of(held), held.segment)
 
         was_repaired = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
-        if not was_repaired and (missing := held.segment.size_bytes - await self.size_of(held)) > 0:
-            space = await self.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
+        if not was_repaired and (missing := held.segment.size_bytes - await self.local.size_of(held)) > 0:
+            space = await self.local.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
             await self._check_room(held, space.after(missing))
             self._check_wanted(held)
-        await self.run(name_of(held), replica.begin)
+        await self.local.run(name_of(held), replica.begin)
         return replica
-
-    def register_folder(self, held: LocalSegment) -> None:
-        """Tell the store that a transfer may have created the partition's folder.
-
-        The folder is removed if the topic was deleted.
-        """
-        self._store.folders.register_folder(held.topic_id, held.index)
-        if held.topic_id in self._image.deleted_topics:
-            self._store.remove(held.topic_id, held.index)
 
     def _check_wanted(self, held: LocalSegment) -> None:
         current = find_sealed(self._image, name_of(held))
@@ -495,7 +309,7 @@ class Transfers:
         name = name_of(held)
         failures: dict[int, Exception] = {}
         for source in sources:
-            if not await self.run(name, replica.lacks_gaps):
+            if not await self.local.run(name, replica.lacks_gaps):
                 break
 
             data = bytearray()
@@ -508,7 +322,7 @@ class Transfers:
                 failures[source] = error
 
             self._check_wanted(held)
-            await self.run(name, partial(self._add_gaps, held, replica, bytes(data)))
+            await self.local.run(name, partial(self._add_gaps, held, replica, bytes(data)))
         return failures
 
     def _add_gaps(self, held: LocalSegment, replica: SealedReplica, data: bytes) -> None:
@@ -516,7 +330,7 @@ class Transfers:
         replica.add_gaps(data)
         # Compaction and salvage read the list from the disk, even if `replica` is never finished.
         if not replica.lacks_gaps() and self._store.files.exists(replica.path):
-            path = self.folder_of(held).file(held.segment.id, GAPS, held.segment.generation)
+            path = self.local.folder_of(held).file(held.segment.id, GAPS, held.segment.generation)
             write_whole(self._store.files, path, data)
 
     async def _pull(self, transfer: Transfer, replica: SealedReplica, sources: Sequence[int]) -> None:
@@ -524,7 +338,7 @@ class Transfers:
         begin = replica.position
         problems = []
         kind: type[KafkaError] = CorruptMessage
-        sources = [*sources, STORE] if self._objects_of(transfer.held) else sources
+        sources = [*sources, STORE] if self.stored.objects_of(transfer.held) else sources
 
         for source in sorted(sources, key=lambda node_id: node_id != transfer.source):
             try:
@@ -557,61 +371,20 @@ class Transfers:
         end = held.segment.size_bytes
         while replica.position == begin:
             if source == STORE:
-                data = await self._read_stored(held, replica.wanted_position)
+                data = await self.stored.read(held, replica.wanted_position)
             else:
                 data = await self._replica_reads.read(source, log, LOG, replica.wanted_position, end)
             if not data:
                 return "its replica is missing or short"
 
             await self._throttle.spend(len(data))
-            if (corruption := await self.run(name_of(held), partial(replica.add, data))) is not None:
+            if (corruption := await self.local.run(name_of(held), partial(replica.add, data))) is not None:
                 return corruption
         return None
 
-    def _objects_of(self, held: LocalSegment) -> list[tuple[int, SealedSegment]]:
-        """What the object store has of a log, each with its first byte: the whole, or else its tails."""
-        if held.segment.stored_key:
-            return [(0, held.segment)]
-        return [(tail.position, tail.as_segment()) for tail in self.tails_of(held) if tail.stored_key]
-
-    def tails_of(self, held: LocalSegment) -> list[Tail]:
-        """The log's tails, including the lost ones. There are none for a node without an object store."""
-        topic = self._image.topics.get(held.topic_id)
-        if held.segment.generation or topic is None or self.stored is None:
-            return []
-        return of_segment(topic.partitions[held.index].tails, held.segment.id)
-
-    async def download_rest(self, held: LocalSegment) -> int:
-        """Before a salvage, append what the object store has beyond the end of this node's log, without verifying it.
-
-        A lost tail leaves a hole. Returns the log's size. Raises KafkaError, OSError.
-        """
-        replica = SealedReplica(self._store.files, self.folder_of(held), held.segment)
-        size = await self.size_of(held)
-        for start, stored in self._objects_of(held):
-            while (position := max(size, start)) < start + stored.size_bytes:
-                if not (data := await self._require_store().read_log(stored, position - start)):
-                    break
-                if position and not size:
-                    await self.run(name_of(held), partial(replica.write_unverified, 0, b""))
-                await self.run(name_of(held), partial(replica.write_unverified, position, data))
-                size = position + len(data)
-        return size
-
-    async def _read_stored(self, held: LocalSegment, position: int) -> bytes:
-        for start, stored in self._objects_of(held):
-            if start <= position < start + stored.size_bytes:
-                return await self._require_store().read_log(stored, position - start)
-        return b""
-
-    def _require_store(self) -> StoredLogs:
-        if self.stored is None:
-            raise KafkaStorageError("this node has no remote.storage.url")
-        return self.stored
-
     async def _written_ms(self, source: int, held: LocalSegment) -> int:
         if source == STORE:
-            return await self._require_store().written_ms(held.segment) if held.segment.stored_key else -1
+            return await self.stored.written_ms(held.segment)
         try:
             return await self._replica_reads.written_ms(source, LogName(*held.key))
         except TransportError as error:

@@ -17,7 +17,7 @@ from support.wire.producing import put_batch
 
 from walrusmq.broker.cluster.outvoted import _is_known
 from walrusmq.broker.metadata.image import StaleMove
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.protocol.errors import ErrorCode, NotEnoughReplicas
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
@@ -209,7 +209,7 @@ async def test_a_piece_keeps_only_what_a_failover_has_cut_off_for_the_operator(t
         piece.write_bytes(content + surplus)
         nodes.partition().unwitnessed_id = 2
         name = SegmentName(nodes[1].image.topics_by_name["t"].id, 0, 2)
-        await nodes[1].partitions.repair().transfers.set_aside_surplus(name)
+        await nodes[1].partitions.repair().transfers.local.set_aside_surplus(name)
         assert piece.read_bytes() == content
         assert [each.read_bytes() for each in tmp_path.glob("1/topics/set-aside/**/*.log*")] == [surplus]
 

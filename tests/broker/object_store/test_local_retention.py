@@ -14,7 +14,7 @@ from support.nodes.tiered import configure, in_memory, stored
 from support.segments.segment_stores import Image, a_partition, a_store, append, roll
 from support.waiting import until
 
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.leader.chain_changes import switch_holders
 from walrusmq.segments.log.partition_folder import PRODUCERS
@@ -114,7 +114,7 @@ async def test_a_file_is_the_last_replica_only_if_its_stored_segment_has_no_hold
 
     async def is_last(**changes):
         changed = replace(current, segment=replace(current.segment, **changes))
-        return await node.partitions.repair().inventory._is_last_replica(changed)
+        return await node.partitions.repair().inventory._needs.is_last_replica(changed)
 
     assert not await is_last(holders=())
     assert not await is_last(holders=(), stored_key="")

@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.commands import DeleteTopic, MoveLogStart
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.store_claim import segment_key
 from walrusmq.broker.object_store.bucket import StoreError
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.protocol.errors import InvalidRequest
 
 

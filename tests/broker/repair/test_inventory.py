@@ -25,7 +25,7 @@ from support.nodes.sealed_replicas import (
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MoveLogStart
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.protocol.records.batch import Record, encode_batch
 
 pytestmark = pytest.mark.medium

@@ -209,7 +209,7 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
             await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"value")])), 9)
         await roll(nodes, "t", 1)
         await until(lambda: copies.changes.before_replication._can_transfer and not any(copies.reconciler._repairs))
-        assert (holders(nodes[0]), copies.transfers.kept_segments()) == ([{2}], [])
+        assert (holders(nodes[0]), copies.transfers.kept.segments()) == ([{2}], [])
 
 
 async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_replicas(tmp_path, monkeypatch):

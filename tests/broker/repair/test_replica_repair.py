@@ -28,7 +28,7 @@ from support.wire.group_members import commit, committed, loaded, make_coordinat
 
 from walrusmq.broker.metadata.commands import MarkLeaving, MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.repair.transfers import SegmentName
+from walrusmq.broker.repair.segment_names import SegmentName
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.sealed import compacted_files
 

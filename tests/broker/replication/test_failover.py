@@ -18,7 +18,7 @@ from support.wire.reading import only_partition
 from walrusmq.broker.handlers.cluster_view.replica_counts import count_replicas
 from walrusmq.broker.metadata.commands import EndSession, MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.repair.transfers import SegmentName
+from walrusmq.broker.repair.segment_names import SegmentName
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer
@@ -307,7 +307,7 @@ async def test_a_longer_replica_waits_for_room_to_be_set_aside_unless_its_segmen
             assert "is removed to free the full disk" in caplog.text
             return
         with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
-            await nodes[2].partitions.repair().transfers.set_aside_surplus(SegmentName(topic_id, 0, 1))
+            await nodes[2].partitions.repair().transfers.local.set_aside_surplus(SegmentName(topic_id, 0, 1))
         nodes.disks[2].heal()
         await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
         (name,) = nodes[2].store.names_set_aside()

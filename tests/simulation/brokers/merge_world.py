@@ -539,7 +539,7 @@ MERGE_MISTAKES = (
         "a returning node removes its pieces",
         Plot(("only_pieces",), nodes=3),
         KEYS_KEPT,
-        (Edit("broker.repair.inventory:Inventory._is_any_in_need", "in segments:", "in ():"),),
+        (Edit("broker.repair.repair_needs:RepairNeeds.is_any_in_need", "in segments:", "in ():"),),
     ),
     MergeMistake(
         "the last piece stands in for the whole",

@@ -573,7 +573,7 @@ class StoreMistake(NamedTuple):
 
 
 TRUSTS_THE_OBJECT = Edit(
-    "broker.repair.inventory:Inventory._is_last_replica", "not await stored.is_intact(segment)", "False"
+    "broker.repair.repair_needs:RepairNeeds.is_last_replica", "not await self._stored.is_intact(segment)", "False"
 )
 STORE_MISTAKES = (
     StoreMistake(

@@ -50,7 +50,7 @@ from simulation.trace import Trace
 from simulation.violations import Violation
 from support.external.buckets import MemoryBucket
 
-from walrusmq.broker.repair.transfers import SegmentName
+from walrusmq.broker.repair.segment_names import SegmentName
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.segments.follower import follower_log
 from walrusmq.segments.leader import rollover_thresholds
@@ -378,7 +378,7 @@ class BrokerWorld:
                     is_stray = path.endswith(".log") and file.cached and path not in needed
                     if is_stray and not self.damage.has_harmed(machine, path):  # a fault may have put it back
                         name = SegmentName(topic.id, index, int(path.rpartition("/")[2][:10]))
-                        found += [] if transfers.known_generations(name) else [f"{machine} has {path}"]
+                        found += [] if transfers.kept.known_generations(name) else [f"{machine} has {path}"]
         return found
 
     def _clean_up(self) -> None:
