@@ -56,12 +56,20 @@ def read_sockets() -> Iterator[SocketRow]:
             yield SocketRow(columns[1], columns[2], columns[3], int(columns[7]), f"socket:[{columns[9]}]")
 
 
-def is_held_inside(client_port: int, server_port: int) -> bool:
-    """Whether a process of this container holds the client's end of a connection within its network namespace."""
+def find_client(client_port: int, server_port: int) -> SocketRow | None:
+    """The client's end of a connection from one of this namespace's addresses to itself."""
     client_end = f":{client_port:04X}"
     server_end = f":{server_port:04X}"
-    matching = (row for row in read_sockets() if row.local.endswith(client_end) and row.remote.endswith(server_end))
-    row = next(matching, None)
+
+    # Linux gives the same port to connections with different destinations, such as the other nodes.
+    from_port = (row for row in read_sockets() if row.local.endswith(client_end))
+    matching = (row for row in from_port if row.remote == row.local.replace(client_end, server_end))
+    return next(matching, None)
+
+
+def is_held_inside(client_port: int, server_port: int) -> bool:
+    """Whether a process of this container holds the client's end of a connection from an address to itself."""
+    row = find_client(client_port, server_port)
     if row is None:
         return False
 
