@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
+from support.coordinators.group_driver import REBALANCE_MS, SESSION_MS, Driver
 
-from walrusmq.broker.coordination.effects import Reply
+from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
-from walrusmq.broker.groups.classic.group_messages import Store, describe_group, stored_value
+from walrusmq.broker.groups.classic.group_messages import describe_group, stored_value
 from walrusmq.broker.groups.members import MAX_NAME_LENGTH, GroupLimits, GroupsMemory, GroupState
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
@@ -22,106 +24,11 @@ from walrusmq.protocol.errors import (
     RebalanceInProgress,
     UnknownMemberId,
 )
-from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
-from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
+from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from walrusmq.protocol.messages.sync_group import SyncGroupRequest
 
-SESSION_MS = 10_000
-REBALANCE_MS = 60_000
 LONG = "x" * (MAX_NAME_LENGTH + 1)
-
-
-class Driver:
-    """Drives a group in virtual time and records its responses."""
-
-    def __init__(self, **limits: int) -> None:
-        self.limits = GroupLimits(**limits)
-        self.now_ms = 1_000
-        self.group = ClassicGroup("g", self.limits, self.now_ms)
-        self.joined: dict[str, JoinGroupResponse] = {}
-        self.synced: dict[str, SyncGroupResponse] = {}
-        self.stores: list[Store] = []
-
-    def take(self) -> None:
-        for effect in self.group.pop_effects():
-            if isinstance(effect, Store):
-                self.stores.append(effect)
-            else:
-                assert isinstance(effect, Reply)
-                answers = self.joined if isinstance(effect.response, JoinGroupResponse) else self.synced
-                assert effect.to not in answers, "answered twice"
-                answers[str(effect.to)] = effect.response  # type: ignore[assignment]
-
-    def join(
-        self,
-        name: str,
-        *,
-        member_id: str | None = None,
-        instance: str | None = None,
-        protocols: tuple[tuple[str, bytes], ...] = (("range", b"r"),),
-        protocol_type: str = "consumer",
-        needs_member_id: bool = False,
-        can_skip_assignment: bool = False,
-        client_id: str = "client",
-    ) -> JoinGroupResponse | None:
-        """Send a JoinGroup and return the response, if it is immediate. A new member gets ``name`` as its id."""
-        request = JoinGroupRequest(
-            group_id="g",
-            session_timeout_ms=SESSION_MS,
-            rebalance_timeout_ms=REBALANCE_MS,
-            member_id=member_id or "",
-            group_instance_id=instance,
-            protocol_type=protocol_type,
-            protocols=[JoinGroupRequestProtocol(name=key, metadata=value) for key, value in protocols],
-        )
-        self.joined.pop(name, None)
-        self.group.join(request, name, needs_member_id, client_id, "/127.0.0.1", name, self.now_ms, can_skip_assignment)
-        self.take()
-        return self.joined.get(name)
-
-    def sync(self, name: str, generation: int | None = None, **assignments: bytes) -> SyncGroupResponse | None:
-        request = SyncGroupRequest(
-            group_id="g",
-            generation_id=self.group.generation if generation is None else generation,
-            member_id=name,
-            assignments=[SyncGroupRequestAssignment(member_id=key, assignment=v) for key, v in assignments.items()],
-        )
-        self.synced.pop(name, None)
-        self.group.sync(request, name, self.now_ms)
-        self.take()
-        return self.synced.get(name)
-
-    def end_stores(self, error: KafkaError | None = None) -> None:
-        stores, self.stores = self.stores, []
-        for store in stores:
-            self.group.stored(store.generation, error, self.now_ms)
-            self.take()
-
-    def heartbeat(self, name: str, instance: str | None = None) -> None:
-        self.group.heartbeat(name, instance, self.group.generation, self.now_ms)
-
-    def after(self, ms: int) -> None:
-        """Advance the time, stopping at every deadline."""
-        end = self.now_ms + ms
-        while self.group.next_deadline_ms is not None and self.group.next_deadline_ms <= end:
-            self.now_ms = max(self.now_ms, self.group.next_deadline_ms)
-            self.group.tick(self.now_ms)
-            self.take()
-        self.now_ms = end
-
-    def stable(self, *names: str, instances: bool = False) -> None:
-        """Bring the group to a stable generation with these members."""
-        for name in names:
-            self.join(name, instance=f"i-{name}" if instances else None)
-        if len(names) > 1:
-            self.join(names[0], member_id=names[0], instance=f"i-{names[0]}" if instances else None)
-        leader = self.group.leader
-        assert leader is not None
-        for name in names:
-            if name != leader:
-                self.sync(name)
-        self.sync(leader, **{name: name.encode() for name in names})
-        self.end_stores()
-        assert self.group.state is GroupState.STABLE
+SUBSCRIPTION_TO_X = b"\0\0" + b"\0\0\0\1\0\1x" + b"\xff\xff\xff\xff"
 
 
 @pytest.mark.parametrize(
@@ -564,3 +471,305 @@ def test_the_memory_limit_bounds_a_group_whose_size_is_unlimited() -> None:
     assert next(filter(None, answers)).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
     assert len(driver.group.members) > 2000
     assert memory.used == pytest.approx(4 << 20, rel=0.01), "a client gets half"
+
+
+@pytest.mark.parametrize("request_name", ["join", "sync", "commit"])
+def test_any_request_of_a_member_extends_its_session(request_name: str) -> None:
+    driver = Driver()
+    driver.stable("a", "b")
+    driver.after(100)
+
+    if request_name == "join":
+        driver.rejoin("b")
+    elif request_name == "sync":
+        driver.sync("b")
+    else:
+        driver.group.check_commit("b", None, 2, driver.now_ms)
+
+    driver.assert_removed_after(SESSION_MS, "b")
+
+
+def test_a_sync_from_a_stranger_an_old_generation_or_during_a_rebalance_stores_nothing() -> None:
+    driver = Driver()
+    driver.join("a")
+    assert driver.sync("stranger").error_code == ErrorCode.UNKNOWN_MEMBER_ID
+    assert driver.sync("a", generation=0).error_code == ErrorCode.ILLEGAL_GENERATION
+
+    driver.join("b")
+    assert driver.sync("a").error_code == ErrorCode.REBALANCE_IN_PROGRESS
+    assert not driver.stores
+
+
+def test_a_repeated_sync_fails_the_first_and_gets_its_assignment() -> None:
+    driver = Driver()
+    driver.join("a")
+    driver.sync("a", a=b"first")
+    again = SyncGroupRequest(
+        group_id="g", generation_id=1, member_id="a", protocol_type="consumer", protocol_name="range"
+    )
+
+    driver.group.sync(again, "again", driver.now_ms)
+    assert driver.group.is_storing
+
+    driver.end_stores()
+    assert driver.synced["a"].error_code == ErrorCode.REBALANCE_IN_PROGRESS
+    assert driver.synced["again"].assignment == b"first"
+    assert not driver.group.is_storing
+
+
+def test_only_assignments_that_would_be_kept_need_memory() -> None:
+    driver = Driver(memory=GroupsMemory(20_000))
+    driver.stable("a", "b")
+    large = bytes(20_000)
+    assert driver.sync("a", a=large).assignment == b"a"
+
+    driver.rejoin("a", "b")
+    assert driver.sync("b", a=large) is None
+    assert driver.sync("a", a=large).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+
+
+def test_the_late_store_of_an_old_generation_releases_no_assignment() -> None:
+    driver = Driver()
+    driver.join("a")
+    driver.sync("a", a=b"old")
+    driver.join("b")
+    driver.rejoin("a")
+    driver.sync("a", a=b"new")
+
+    driver.group.stored(1, None, driver.now_ms)
+    assert not driver.group.pop_effects()
+
+    driver.group.stored(2, None, driver.now_ms)
+    driver.take()
+    assert driver.synced["a"].assignment == b"new"
+
+
+def test_a_member_can_commit_neither_without_a_generation_nor_after_it_has_left() -> None:
+    driver = Driver()
+    driver.stable("a")
+    with pytest.raises(IllegalGeneration):
+        driver.group.check_commit("a", None, -1, driver.now_ms)
+
+    driver.leave("a")
+    for generation in (0, 1, 2):
+        with pytest.raises(UnknownMemberId):
+            driver.group.check_commit("a", None, generation, driver.now_ms)
+
+
+def test_a_retired_group_holds_no_memory_and_waits_for_nothing() -> None:
+    driver = Driver()
+    driver.stable("a", instances=True)
+    driver.join("a2", instance="i-a")
+    driver.join("b", needs_member_id=True)
+
+    driver.group.retire(CoordinatorNotAvailable("stopping"))
+    driver.take()
+
+    assert driver.joined["a2"].error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert driver.limits.memory.used == 0
+    assert (driver.group.next_deadline_ms, driver.group.leader) == (None, None)
+    assert not driver.group.is_storing
+
+
+def test_a_retired_group_cannot_be_changed() -> None:
+    driver = Driver()
+    group = driver.group
+
+    group.retire()
+
+    assert driver.join("a").error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    for change in (
+        group.rebalance,
+        group.remove_all,
+        partial(group.leave, []),
+        partial(group.check_commit, "", None, -1),
+    ):
+        with pytest.raises(CoordinatorNotAvailable):
+            change(driver.now_ms)
+
+
+@pytest.mark.parametrize(("protocol_type", "topics"), [("consumer", {"x"}), ("connect", None)])
+def test_all_topics_count_as_in_use_unless_the_members_are_stable_consumers(protocol_type, topics) -> None:
+    driver = Driver()
+    driver.join("a", protocol_type=protocol_type, protocols=(("range", SUBSCRIPTION_TO_X),))
+    assert driver.group.topics_in_use() is None
+
+    driver.sync("a")
+    driver.end_stores()
+    assert driver.group.topics_in_use() == topics
+
+    driver.leave("a")
+    assert driver.group.topics_in_use() == set()
+    assert driver.group.protocol is None
+
+
+@pytest.mark.parametrize("given", [{"protocol_type": ""}, {"protocols": ()}])
+def test_the_first_member_must_name_its_protocols(given: dict[str, Any]) -> None:
+    assert Driver().join("a", **given).error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+
+
+def test_metadata_that_could_never_be_stored_starts_no_rebalance() -> None:
+    driver = Driver(max_record_bytes=1000)
+    driver.stable("a")
+
+    driver.join("b", protocols=(("range", bytes(1001)),))
+
+    assert driver.group.state is GroupState.STABLE
+
+
+def test_a_member_of_a_full_group_may_repeat_its_join_before_and_after_the_answer() -> None:
+    driver = Driver(max_size=1, initial_delay_ms=1)
+    driver.join("a")
+
+    driver.join("again", member_id="a")
+    assert "again" not in driver.joined
+
+    driver.after(1)
+    assert driver.joined["again"].generation_id == 1
+
+    driver.rejoin("a")
+    assert driver.joined["a"] == driver.joined["again"]
+
+
+def test_each_cause_of_a_rebalance_is_reported_once() -> None:
+    driver = Driver()
+    driver.stable("a", "b")
+    assert driver.causes == [Cause.JOINED, Cause.JOINED]
+
+    driver.causes.clear()
+    driver.join("a", member_id="a", protocols=(("range", b"other user data"),))
+    driver.join("b", member_id="b", protocols=(("range", SUBSCRIPTION_TO_X),))
+    driver.sync("a")
+    driver.end_stores(KafkaStorageError("disk full"))
+    driver.leave("a")
+    driver.after(SESSION_MS)
+    assert driver.causes == [Cause.ASKED, Cause.NEW_SUBSCRIPTION, Cause.NOT_STORED, Cause.LEFT, Cause.SESSION_EXPIRED]
+
+
+def test_a_handed_out_id_cannot_take_the_instance_id_of_a_member() -> None:
+    driver = Driver()
+    driver.stable("a", instances=True)
+    driver.join("b", needs_member_id=True)
+
+    answer = driver.join("b", member_id="b", instance="i-a")
+
+    assert answer.error_code == ErrorCode.FENCED_INSTANCE_ID
+
+
+@pytest.mark.parametrize(("member_id", "instance"), [("", "i-a"), ("a", "i-unknown")])
+def test_a_static_member_that_nobody_has_replaced_is_not_fenced(member_id: str, instance: str) -> None:
+    driver = Driver()
+    driver.stable("a", instances=True)
+
+    with pytest.raises(UnknownMemberId):
+        driver.heartbeat(member_id, instance)
+
+
+def test_a_new_instance_fences_a_waiting_sync_and_restarts_the_rebalance() -> None:
+    driver = Driver()
+    driver.stable("a", "b", instances=True)
+    driver.rejoin("a", "b")
+    driver.sync("b")
+
+    driver.join("b2", instance="i-b")
+
+    assert driver.synced["b"].error_code == ErrorCode.FENCED_INSTANCE_ID
+    assert driver.group.state is GroupState.PREPARING_REBALANCE
+    assert driver.causes[-1] is Cause.JOINED
+
+
+def test_a_new_instance_that_changes_the_protocol_begins_a_generation() -> None:
+    driver = Driver()
+    driver.stable("a", instances=True)
+
+    answer = driver.join("a2", instance="i-a", protocols=(("sticky", b""), ("range", b"")))
+
+    assert (answer.generation_id, answer.protocol_name) == (2, "sticky")
+
+
+@pytest.mark.parametrize(("error", "staying"), [(None, "a2"), (KafkaStorageError("disk full"), "a")])
+def test_a_full_session_follows_the_slow_store_of_a_new_instance(error: KafkaError | None, staying: str) -> None:
+    driver = Driver()
+    driver.stable("a", instances=True)
+    driver.join("a2", instance="i-a")
+
+    driver.after(2 * SESSION_MS)
+    assert driver.group.is_storing
+
+    driver.end_stores(error)
+    assert not driver.group.is_storing
+    driver.assert_removed_after(SESSION_MS, staying)
+
+
+def test_only_the_last_of_several_new_instances_is_admitted_and_only_after_its_own_store() -> None:
+    driver = Driver()
+    driver.stable("a", instances=True)
+    for name in ("a2", "a3", "a4"):
+        driver.join(name, instance="i-a")
+
+    for error in (KafkaStorageError("disk full"), None, None):
+        assert "a4" not in driver.joined
+        driver.group.stored(1, error, driver.now_ms)
+        driver.take()
+
+    assert driver.joined["a2"].error_code == driver.joined["a3"].error_code == ErrorCode.FENCED_INSTANCE_ID
+    assert driver.joined["a4"].error_code == 0
+
+
+def test_a_new_instance_waits_for_a_rebalance_that_began_during_its_store() -> None:
+    driver = Driver()
+    driver.stable("a", "b", instances=True)
+    driver.join("b2", instance="i-b")
+    driver.join("c")
+
+    driver.end_stores()
+    driver.rejoin("a")
+
+    assert driver.joined["b2"].generation_id == 3
+
+
+def test_a_new_instance_is_removed_if_neither_it_nor_the_old_one_syncs() -> None:
+    driver = Driver()
+    driver.stable("a", "b", instances=True)
+    driver.rejoin("a", "b")
+    driver.sync("a")
+    driver.end_stores()
+    driver.join("b2", instance="i-b")
+    driver.end_stores()
+
+    driver.keep_alive(REBALANCE_MS, "a", "b2")
+
+    assert list(driver.group.members) == ["a"]
+
+
+def test_a_restored_group_would_be_stored_as_it_was() -> None:
+    driver = Driver()
+    driver.stable("a", "b", instances=True)
+    value = stored_value(driver.group, 5, None)
+    value.leader = "b"
+
+    group = ClassicGroup.from_stored("g", value, GroupLimits(max_size=2), 9)
+
+    assert stored_value(group, 5, None) == value
+    assert (group.state, group.protocol_type, group.empty_since_ms) == (GroupState.STABLE, "consumer", 5)
+    assert [session.deadline_ms for session in group.sessions()] == [9 + SESSION_MS] * 2
+
+
+def test_a_group_that_is_restored_without_a_leader_rebalances() -> None:
+    driver = Driver()
+    driver.stable("a")
+    value = stored_value(driver.group, -1, None)
+    value.leader = None
+
+    group = ClassicGroup.from_stored("g", value, driver.limits, 9)
+
+    assert (group.state, group.leader, group.empty_since_ms) == (GroupState.PREPARING_REBALANCE, "a", None)
+
+
+@pytest.mark.parametrize(("asked_ms", "given_ms"), [(-1, SESSION_MS), (0, 0)])
+def test_the_session_timeout_stands_in_only_for_a_missing_rebalance_timeout(asked_ms: int, given_ms: int) -> None:
+    driver = Driver()
+
+    driver.join("a", rebalance_ms=asked_ms)
+
+    assert driver.group.members["a"].rebalance_timeout_ms == given_ms
