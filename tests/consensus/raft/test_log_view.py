@@ -68,3 +68,9 @@ def test_nothing_counts_as_persisted_while_a_snapshot_is_being_installed() -> No
     log = log_of([0, 0, 0])
     log.restart(7, 4)
     assert (log.prev_index, log.prev_term, log.last_index, log.persisted_index) == (7, 4, 7, 0)
+
+
+def test_a_message_is_filled_to_its_last_byte() -> None:
+    entries = (Entry(1, 1, b"ab"), Entry(2, 1, b"cd"), Entry(3, 1, b"e"))
+
+    assert LogView(0, 0, entries).piece(1, 4) == entries[:2]

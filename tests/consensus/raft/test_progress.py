@@ -89,3 +89,49 @@ def test_only_a_refusal_from_after_the_acknowledgement_shows_a_loss() -> None:
 
     assert [round_ for round_ in range(18, 23) if progress.has_forgotten(8, round_)] == [21, 22]
     assert [index for index in range(11) if progress.has_forgotten(index, 21)] == list(range(1, 9))
+
+
+def test_an_acknowledgement_frees_only_its_own_part_of_the_window() -> None:
+    progress = PeerProgress(next_index=1, now_s=0.0)
+    progress.record_match(0)
+    progress.record_send(1, 1, 1)
+    progress.record_send(2, MAX_IN_FLIGHT_BYTES, 1)
+
+    progress.record_match(1)
+    assert not progress.may_send()
+
+    progress.record_match(3)
+    assert progress.may_send()
+    assert progress.next_index == 4
+
+
+def test_answers_to_other_messages_do_not_end_a_probe() -> None:
+    progress = PeerProgress(next_index=5, now_s=0.0)
+    progress.record_send(7, 10, 1)
+
+    progress.record_match(3)
+    progress.record_refusal(6, 3)
+
+    assert not progress.may_send()
+    assert progress.next_index == 5
+
+
+def test_a_refusal_of_any_message_in_flight_begins_a_probe() -> None:
+    progress = PeerProgress(next_index=5, now_s=0.0)
+    progress.record_match(4)
+    progress.record_send(9, 10, 1)
+
+    assert progress.record_refusal(7, 5)
+    assert (progress.stage, progress.next_index) == (Stage.PROBE, 6)
+
+
+def test_a_member_is_probed_afresh_after_it_has_lost_its_snapshot() -> None:
+    progress = PeerProgress(next_index=20, now_s=0.0)
+    progress.needs_snapshot(10)
+    progress.record_match(10)
+    assert (progress.stage, progress.next_index) == (Stage.REPLICATE, 11)
+
+    progress.start_over(3)
+
+    assert (progress.stage, progress.match_index, progress.next_index) == (Stage.PROBE, 0, 4)
+    assert progress.record_match(3)

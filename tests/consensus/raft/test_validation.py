@@ -33,6 +33,7 @@ def piece(last_index: int = 5, last_term: int = 3, configuration: bytes = MEMBER
         append(Entry(5, 3, bytes(MAX_COMMAND_BYTES))),
         piece(),
         piece(configuration=b""),
+        TimeoutNow(sender=1, to=2, term=0),
         TimeoutNow(sender=1, to=2, term=3),
     ],
 )
@@ -45,6 +46,7 @@ def test_valid_messages_have_no_fault(message: object) -> None:
     [
         TimeoutNow(sender=1, to=2, term=-1),
         append(prev_index=-1),
+        append(prev_term=-1),
         append(Entry(6, 2, b"x")),
         append(Entry(5, 1, b"x")),
         append(Entry(5, 4, b"x")),
