@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import errno
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -22,7 +23,17 @@ from walrusmq.broker.transactions import shard, tickets
 from walrusmq.broker.transactions import transaction as rules
 from walrusmq.broker.transactions.coordinator import MAX_ID_LENGTH, Client
 from walrusmq.broker.transactions.transaction import State
-from walrusmq.protocol.errors import ErrorCode, PolicyViolation, ProducerFenced
+from walrusmq.protocol.errors import (
+    CoordinatorLoadInProgress,
+    ErrorCode,
+    InvalidProducerEpoch,
+    InvalidProducerIdMapping,
+    InvalidRequest,
+    InvalidTxnState,
+    PolicyViolation,
+    ProducerFenced,
+    TransactionalIdNotFound,
+)
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -511,3 +522,103 @@ async def test_a_member_cant_commit_for_another_members_partition_even_at_its_cu
         producer = await TransactionalProducer.started(wire)
         assert await producer.commit_offset("g", 1, **other) == ErrorCode.ILLEGAL_GENERATION
         assert await producer.commit_offset("g", 1, **owner) == 0
+
+
+def ask_for_ticket(node: Node, name: str, producer_id: int, epoch: int) -> asyncio.Future[Any]:
+    """Ask as the leader of t-0 does. The result is the transaction's number, or an error."""
+    ticket = asyncio.get_running_loop().create_future()
+    node.services.transactions().verify(
+        name, producer_id, epoch, [("t", 0)], True, lambda answers: ticket.set_result(*answers)
+    )
+    return ticket
+
+
+async def test_an_open_transaction_answers_only_for_its_own_producer_epoch_and_partitions(tmp_path: Path) -> None:
+    async with node_with_topic(tmp_path, fsync="never") as (node, wire):
+        producer = await started(wire, protocol=1)
+        assert await producer.add("t", 0) == [0]
+        coordinator = node.services.transactions()
+        own_id = producer.producer_id
+
+        assert coordinator.claims(own_id, "t", 0)
+        assert coordinator.claims(own_id, "t", 1) is coordinator.claims(own_id + 1, "t", 0) is False
+
+        for name, error in (("x", InvalidProducerEpoch), ("unknown", InvalidProducerIdMapping), ("", InvalidRequest)):
+            assert isinstance(await ask_for_ticket(node, name, own_id, 1), error)
+
+        assert not await coordinator.abort_producer(own_id + 1, 0)
+        with pytest.raises(InvalidProducerEpoch):
+            await coordinator.abort_producer(own_id, 1)
+        assert [name for name, _ in await node.slicer.run(coordinator.open_transactions())] == ["x"]
+
+
+async def test_a_transaction_gives_tickets_until_its_commit_is_stored_and_then_cannot_be_aborted(tmp_path, monkeypatch):
+    monkeypatch.setattr(shard, "MARKERS_WAIT_MS", 0)
+    monkeypatch.setattr("walrusmq.broker.transactions.markers.Markers.append", lambda *_: None)
+    async with node_with_topic(tmp_path, fsync="never") as (node, wire):
+        producer = await started(wire, protocol=1)
+        assert await producer.add("t", 0) == [0]
+        coordinator = node.services.transactions()
+        identity = coordinator.describe("x").identity
+
+        own_shard = coordinator.shards.of("x")
+        with monkeypatch.context() as patch:
+            patch.setattr(coordinator.shards, "act", lambda _: None)  # holds the write back
+            committing = asyncio.create_task(producer.commit())
+            await until(lambda: own_shard.effects)
+            assert ask_for_ticket(node, "x", *identity).result() == coordinator.describe("x").number
+
+        coordinator.shards.act(own_shard)
+        assert await committing == 0
+
+        late = ask_for_ticket(node, "x", *identity)
+        assert not late.done()
+        with pytest.raises(InvalidTxnState):
+            await coordinator.abort_producer(*identity)
+
+    assert late.result().code == ErrorCode.NOT_COORDINATOR
+
+
+async def test_requests_wait_for_a_loading_shard_and_listings_do_not_guess(tmp_path, monkeypatch) -> None:
+    may_finish = asyncio.Event()
+
+    def load_slowly(*_: object) -> Iterator[None]:
+        while not may_finish.is_set():
+            yield
+
+    async with running_node(tmp_path, transaction_state_log_num_partitions=1) as node, await Wire.to(node) as wire:
+        await started(wire, "stored")
+
+    monkeypatch.setattr(shard.TransactionShard, "loaded", load_slowly)
+    monkeypatch.setattr("walrusmq.broker.coordination.shards.LOAD_WAIT_S", PATIENCE_S)
+    async with running_node(tmp_path, fsync="never", transaction_state_log_num_partitions=1) as node:
+        coordinator = node.services.transactions()
+        await until(lambda: coordinator.is_loading)
+
+        assert coordinator.claims(7, "t", 0) is None
+        with pytest.raises(CoordinatorLoadInProgress):
+            await node.slicer.run(coordinator.transactions())
+
+        ticket = ask_for_ticket(node, "x", 7, 0)
+        requests = asyncio.gather(ticket, coordinator.fence("x"), coordinator.time_out("x"), return_exceptions=True)
+        asyncio.get_running_loop().call_soon(may_finish.set)
+        outcomes = [type(each) for each in await requests]
+        assert outcomes == [InvalidProducerIdMapping, TransactionalIdNotFound, TransactionalIdNotFound]
+
+
+async def test_idle_ids_expire_without_being_asked(tmp_path: Path) -> None:
+    settings = {"transactional_id_expiration_ms": 1, "transaction_remove_expired_transaction_cleanup_interval_ms": 1}
+    async with node_with_topic(tmp_path, fsync="never", **settings) as (node, wire):
+        await started(wire)
+
+        await until(lambda: node.services.transactions().memory.used == 0)
+
+
+async def test_a_refusal_for_lack_of_memory_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with node_with_topic(tmp_path, fsync="never") as (node, wire):
+        await started(wire)
+        producer = await started(wire)  # an id with a second instance is never evicted
+        node.services.transactions().memory.capacity = 0
+
+        assert await producer.write("t", b"a") == ErrorCode.POLICY_VIOLATION
+        assert "refusing a transactional producer" in caplog.text

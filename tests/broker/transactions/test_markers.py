@@ -230,13 +230,13 @@ async def test_a_pause_ends_when_its_partition_gets_a_leader_or_is_deleted(monke
 async def test_a_leader_answers_as_soon_as_each_marker_has_an_outcome(outcome, monkeypatch) -> None:
     monkeypatch.setattr(markers, "ANSWER_WITHIN_S", 3600)
     node = Node()
-    writing = asyncio.create_task(node.write(0, 1))
+    writing = asyncio.create_task(node.write(1, 0))
     await run_loop()
 
     node.syncs.pop()(outcome)
     await run_loop()
 
-    assert writing.result() == [outcome.code if outcome else 0, NotLeaderOrFollower.code]
+    assert writing.result() == [NotLeaderOrFollower.code, outcome.code if outcome else 0]
     assert node.awaited_index == 9
 
 
@@ -253,7 +253,7 @@ async def test_a_leader_reports_an_append_that_fails(is_queued: bool) -> None:
 
 
 @pytest.mark.parametrize("is_held", [True, False])
-async def test_a_queued_marker_times_out_and_keeps_its_place_only_behind_a_full_link(is_held, monkeypatch) -> None:
+async def test_a_queued_marker_times_out_and_is_withdrawn_unless_the_partition_is_held(is_held, monkeypatch) -> None:
     monkeypatch.setattr(markers, "ANSWER_WITHIN_S", 0)
     node = Node()
     node.partition.is_held = is_held
@@ -265,7 +265,9 @@ async def test_a_queued_marker_times_out_and_keeps_its_place_only_behind_a_full_
 
 
 @pytest.mark.parametrize(("epoch", "is_written"), [(2, False), (4, True)])
-async def test_only_a_marker_with_nothing_to_write_passes_a_full_link(epoch: int, is_written: bool) -> None:
+async def test_only_a_marker_with_nothing_to_write_skips_the_queue_of_a_held_partition(
+    epoch: int, is_written: bool
+) -> None:
     node = Node()
     node.partition.is_held = node.partition.is_open = True
     node.partition.producers = SimpleNamespace(epoch_of=lambda _: 3)
@@ -275,3 +277,23 @@ async def test_only_a_marker_with_nothing_to_write_passes_a_full_link(epoch: int
 
     assert node.append.called is is_written
     assert len(node.syncs) == 1
+
+
+@pytest.mark.parametrize("ending", ["new leader", "stop"])
+async def test_failed_markers_share_one_timer_which_ends_with_their_pause(ending: str, monkeypatch) -> None:
+    node = Node()
+    node.image.has_leader = lambda _: False
+    call_later = Mock()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(markers, "FIRST_PAUSE_S", 0.1)
+        patch.setattr(asyncio.get_running_loop(), "call_later", call_later)
+        node.send(THERE, ALSO_THERE)
+        if ending == "stop":
+            await node.markers.stop()
+        else:
+            await node.apply(RolloverSegment(topic_id=TOPIC_ID, partition=1))
+
+    pauses_s = [call.args[0] for call in call_later.call_args_list]
+    assert pauses_s == ([0.1] if ending == "stop" else [0.1, 0.1])
+    call_later.return_value.cancel.assert_called_once()

@@ -308,3 +308,15 @@ def test_partitions_may_fill_half_of_a_record(max_record_bytes: int, is_refused:
     reply = Driver(EMPTY, max_record_bytes=max_record_bytes).ask("add", add(0, 1))
 
     assert isinstance(reply, PolicyViolation) is is_refused
+
+
+def test_outcomes_are_added_to_those_of_other_shards() -> None:
+    committing = Driver(ONGOING)
+    committing.ask("commit", commit)
+    expiring = Driver(ONGOING)
+    expiring.wait_for_alarm()
+
+    for driver in (committing, expiring):
+        driver.counts.update(committed=1, timed_out=1)
+        driver.end_write()
+        assert driver.counts.total() == 3

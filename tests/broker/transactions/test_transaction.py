@@ -90,7 +90,7 @@ def test_without_a_transaction_only_an_abort_that_raises_the_epoch_succeeds() ->
 
     aborted = end(EMPTY, is_commit=False)
 
-    assert (aborted.state, aborted.epoch, aborted.started_ms) == (State.PREPARE_ABORT, 4, 20)
+    assert (aborted.state, aborted.identity, aborted.started_ms) == (State.PREPARE_ABORT, (7, 4), 20)
 
 
 @pytest.mark.parametrize("is_commit", [True, False])

@@ -281,3 +281,11 @@ def test_the_answer_to_a_piece_confirms_a_read() -> None:
     driver.exchange(SnapshotResponse, 2, round=1)
 
     assert driver.reads == [(7, 10)]
+
+
+def test_the_answer_to_a_heartbeat_does_not_restart_a_snapshot() -> None:
+    driver = leading(snapshot=Snapshot(9, 1, b"abc"), piece_bytes=1)
+    driver.exchange(AppendResponse, 2, is_success=False, index=9, hint_index=5, hint_term=1)
+    driver.after(0)
+
+    assert not driver.exchange(AppendResponse, 2, last_index=5, round=1)

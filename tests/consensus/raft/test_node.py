@@ -44,7 +44,8 @@ def test_a_message_for_another_node_or_from_an_absurd_term_is_ignored(fields: di
 @pytest.mark.parametrize("voters", [(1,), (1, 2, 3)])
 def test_a_learner_cannot_displace_a_live_leader_or_a_sole_voter(voters: tuple[int, ...]) -> None:
     driver = RaftDriver(founders=members(*voters, learners=(4,)))
-    driver.receive(AppendRequest, 2)
+    if 2 in voters:
+        driver.receive(AppendRequest, 2)
     before = driver.node.status
 
     driver.receive(AppendRequest, 4, term=5)
@@ -222,6 +223,7 @@ def test_the_first_heartbeat_of_a_term_is_answered_after_the_term_is_synced() ->
 
     ready = driver.node.ready(0.0)
     assert (len(ready.messages), len(ready.messages_after)) == (0, 1)
+    assert ready.mark == (0, 0, HardState(2))
 
 
 def test_the_sync_of_a_replaced_entry_does_not_count_for_its_replacement() -> None:

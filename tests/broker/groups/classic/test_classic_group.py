@@ -773,3 +773,9 @@ def test_the_session_timeout_stands_in_only_for_a_missing_rebalance_timeout(aske
     driver.join("a", rebalance_ms=asked_ms)
 
     assert driver.group.members["a"].rebalance_timeout_ms == given_ms
+
+
+def test_a_group_that_never_had_members_has_an_empty_protocol_type() -> None:
+    group = Driver().group
+
+    assert describe_group(group).protocol_type == stored_value(group, 0, None).protocol_type == ""

@@ -6,7 +6,7 @@ import pytest
 from support.coordinators.group_driver import REBALANCE_MS, SESSION_MS, Driver
 
 from walrusmq.broker.coordination.effects import Pause
-from walrusmq.broker.groups.members import GroupState
+from walrusmq.broker.groups.members import NEW_MEMBER_TIMEOUT_MS, GroupState
 from walrusmq.protocol.errors import (
     ErrorCode,
 )
@@ -167,6 +167,7 @@ def test_an_interrupted_rebalance_forgets_the_assignments_and_the_deadline_for_s
     driver.stable("a")
     driver.join("a", member_id="a", rebalance_ms=500)
     driver.after(100)
+    assert driver.group.members["a"].assignment == b"a"
 
     driver.group.rebalance(driver.now_ms)
 
@@ -227,3 +228,11 @@ def test_no_generation_begins_until_one_of_the_static_members_rejoins() -> None:
     driver.keep_alive(REBALANCE_MS, "a")
 
     assert (driver.group.state, driver.group.generation) == (GroupState.PREPARING_REBALANCE, 1)
+
+
+def test_a_new_member_does_not_wait_for_its_first_generation_forever() -> None:
+    driver = Driver(initial_delay_ms=2 * NEW_MEMBER_TIMEOUT_MS)
+
+    driver.join("a")
+
+    driver.assert_removed_after(NEW_MEMBER_TIMEOUT_MS, "a")
