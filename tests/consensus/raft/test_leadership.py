@@ -289,3 +289,68 @@ def test_the_answer_to_a_heartbeat_does_not_restart_a_snapshot() -> None:
     driver.after(0)
 
     assert not driver.exchange(AppendResponse, 2, last_index=5, round=1)
+
+
+def test_a_commit_frees_exactly_the_bytes_of_its_entries() -> None:
+    driver = leading(uncommitted_bytes=10, first_payload=b"ab")
+    for payload in (b"cd", b"ef", b"ghij"):
+        driver.node.propose(payload)
+    driver.flush()
+
+    for index in (1, 2, 3):
+        driver.acknowledge(index, 2)
+    driver.node.propose(bytes(6))
+
+    with pytest.raises(TooMuchUncommitted):
+        driver.node.propose(b"x")
+
+
+def test_a_leader_knows_when_it_has_heard_a_member_and_nothing_of_a_stranger() -> None:
+    driver = leading(idle_heartbeat_s=0.5)
+    leadership = driver.node.leadership
+    driver.after(0.25)
+
+    driver.acknowledge(1, 2)
+
+    assert (leadership.heard_s(2), leadership.heard_within(0.25, driver.now_s)) == (0.25, {1, 2})
+    assert (leadership.heard_s(4), leadership.match_index(4)) == (float("-inf"), 0)
+
+
+def test_the_pause_of_an_idle_group_is_not_silence() -> None:
+    driver = idling()
+
+    assert driver.node.leadership.heard_within(0.25, driver.now_s + 0.5) == {1, 2, 3}
+
+
+def test_entries_that_a_member_is_still_syncing_are_not_sent_again() -> None:
+    driver = leading()
+    driver.acknowledge(1, 2)
+    driver.node.propose(b"x")
+    driver.flush()
+    driver.after(0)
+
+    (request,) = driver.exchange(AppendResponse, 2, index=1, last_index=2, round=1)
+
+    assert (request.prev_index, request.entries) == (2, ())
+
+
+def test_a_repeated_answer_brings_no_second_piece() -> None:
+    driver = sending_a_snapshot()
+
+    assert driver.exchange(SnapshotResponse, 2, next_offset=1)
+    assert not driver.exchange(SnapshotResponse, 2, next_offset=1)
+
+
+def test_a_lost_first_probe_is_repeated_after_the_first_heartbeat() -> None:
+    driver = leading(Entry(1, 1, b"old"))
+    driver.after(0)
+
+    (request,) = driver.exchange(AppendResponse, 2, last_index=1, round=1)
+
+    assert [entry.index for entry in request.entries] == [2]
+
+
+def test_a_member_learns_of_the_first_commit_at_once() -> None:
+    (request,) = leading().exchange(AppendResponse, 2, index=1, last_index=1)
+
+    assert request.commit == 1

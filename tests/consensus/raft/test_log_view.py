@@ -74,3 +74,13 @@ def test_a_message_is_filled_to_its_last_byte() -> None:
     entries = (Entry(1, 1, b"ab"), Entry(2, 1, b"cd"), Entry(3, 1, b"e"))
 
     assert LogView(0, 0, entries).piece(1, 4) == entries[:2]
+
+
+def test_indexes_keep_their_meaning_after_a_second_compaction() -> None:
+    log = LogView(2, 1, [Entry(index, 1, b"") for index in range(3, 8)])
+
+    log.compact(3)
+
+    assert [entry.index for entry in log.entries(4, 5)] == [4, 5]
+    assert log.last_index == 7
+    assert log.common_index(7, 0) == 3

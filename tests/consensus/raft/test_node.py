@@ -353,9 +353,83 @@ def test_no_snapshot_of_a_lone_node_lists_members() -> None:
 def test_a_lone_node_reuses_the_index_of_an_entry_that_it_could_not_sync() -> None:
     node = RaftDriver(FIRST, founders=members(1)).node
     node.propose(b"lost")
+    node.propose(b"also lost")
     node.ready(0.0)
 
     node.forget_unsynced()
     node.propose(b"second")
 
     assert node.ready(0.0).entries == (SECOND,)
+
+
+def test_all_entries_after_a_slowly_synced_snapshot_are_applied() -> None:
+    driver = RaftDriver()
+    entries = (SECOND, Entry(3, 1, b"third"))
+    driver.receive(SnapshotPiece, 2, last_index=1)
+    driver.receive(AppendRequest, 2, prev_index=1, prev_term=1, entries=entries, commit=3)
+    slow = driver.node.ready(0.0)
+    assert not slow.committed
+
+    driver.node.persisted(slow.mark, 0.0)
+
+    assert driver.node.ready(0.0).committed == entries
+
+
+def test_a_candidate_that_gives_up_does_not_vote_again_in_its_term() -> None:
+    driver = RaftDriver()
+    driver.exchange(TimeoutNow, 2)
+    for voter in (2, 3):
+        driver.exchange(VoteResponse, voter, is_granted=False)
+
+    (response,) = driver.exchange(VoteRequest, 3)
+
+    assert not response.is_granted
+
+
+def test_a_leader_of_an_earlier_term_gets_a_refusal() -> None:
+    (response,) = RaftDriver().exchange(AppendRequest, 2, term=0)
+
+    assert (response.term, response.is_success, response.index) == (1, False, 0)
+
+
+def test_a_follower_of_an_idle_leader_sleeps_into_the_second_half_of_the_election_time() -> None:
+    driver = RaftDriver(election_min_s=10, election_max_s=20)
+    assert driver.node.idle_until_s is None
+
+    for _ in range(10):
+        driver.receive(AppendRequest, 2, is_idle=True)
+        assert 15 <= driver.node.idle_until_s <= 20
+
+
+@pytest.mark.parametrize(("voters", "is_at_once"), [((0, 1, 2), True), ((0, 1, 2, 3), False)])
+def test_after_a_crash_the_second_voter_waits_its_turn_unless_only_two_are_left(voters, is_at_once) -> None:
+    driver = RaftDriver(founders=members(*voters))
+    driver.exchange(AppendRequest, 2)
+
+    driver.node.leader_has_crashed(2, driver.now_s)
+
+    assert bool(driver.after(0)) is is_at_once
+
+
+def test_entries_that_overlap_the_snapshot_are_appended_from_its_end() -> None:
+    driver = RaftDriver(snapshot=Snapshot(2, 1, b""))
+    third = Entry(3, 1, b"third")
+
+    driver.receive(AppendRequest, 2, prev_index=1, prev_term=1, entries=(SECOND, third))
+
+    assert driver.node.ready(0.0).entries == (third,)
+
+
+def test_exactly_the_replacements_of_stored_entries_are_written() -> None:
+    driver = RaftDriver(FIRST, SECOND)
+    other = Entry(2, 2, b"other")
+
+    driver.receive(AppendRequest, 2, term=2, entries=(FIRST, other))
+
+    assert driver.node.ready(0.0).entries == (other,)
+
+
+def test_a_snapshot_that_ends_with_a_change_lists_the_new_members() -> None:
+    change = members_entry(2, 1, 2)
+
+    assert RaftDriver(FIRST, change).node.encoded_members_at(2) == change.payload

@@ -110,7 +110,7 @@ def test_answers_to_other_messages_do_not_end_a_probe() -> None:
     progress.record_send(7, 10, 1)
 
     progress.record_match(3)
-    progress.record_refusal(6, 3)
+    assert not progress.record_refusal(6, 3)
 
     assert not progress.may_send()
     assert progress.next_index == 5
@@ -135,3 +135,15 @@ def test_a_member_is_probed_afresh_after_it_has_lost_its_snapshot() -> None:
 
     assert (progress.stage, progress.match_index, progress.next_index) == (Stage.PROBE, 0, 4)
     assert progress.record_match(3)
+
+
+def test_small_messages_fill_the_window_by_their_number() -> None:
+    progress = PeerProgress(next_index=1, now_s=0.0)
+    progress.record_match(0)
+
+    for _ in range(MAX_IN_FLIGHT_MESSAGES):
+        progress.record_send(progress.next_index, 1, 1)
+    assert not progress.may_send()
+
+    progress.record_match(1)
+    assert progress.may_send()

@@ -32,6 +32,7 @@ def piece(last_index: int = 5, last_term: int = 3, configuration: bytes = MEMBER
         append(Entry(5, 2, b"x"), Entry(6, 3, b"", kind=2), Entry(7, 3, MEMBERS, kind=KIND_CONFIGURATION)),
         append(Entry(5, 3, bytes(MAX_COMMAND_BYTES))),
         piece(),
+        piece(last_index=1, last_term=0),
         piece(configuration=b""),
         TimeoutNow(sender=1, to=2, term=0),
         TimeoutNow(sender=1, to=2, term=3),
