@@ -614,10 +614,11 @@ async def test_idle_ids_expire_without_being_asked(tmp_path: Path) -> None:
         await until(lambda: node.services.transactions().memory.used == 0)
 
 
-async def test_a_refusal_for_lack_of_memory_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+@both_protocols
+async def test_a_refusal_for_lack_of_memory_is_logged(tmp_path: Path, caplog, protocol: int) -> None:
     async with node_with_topic(tmp_path, fsync="never") as (node, wire):
         await started(wire)
-        producer = await started(wire)  # an id with a second instance is never evicted
+        producer = await started(wire, protocol=protocol)  # an id with a second instance is never evicted
         node.services.transactions().memory.capacity = 0
 
         assert await producer.write("t", b"a") == ErrorCode.POLICY_VIOLATION

@@ -71,7 +71,7 @@ class Node:
         self.awaited_index = 0
         self.completions = 0
         parts = SimpleNamespace(image=self.image, clock=SimpleNamespace(now_ms=lambda: 0), slicer=TimeSlicer(lambda: 0))
-        self.markers = markers.Markers(parts, led, self, None)
+        self.markers = markers.Markers(parts, led, self, lambda partition, marker, done: done(None))
 
     async def call(self, node_id: int, request: WriteMarkersRequest, timeout_ms: int) -> WriteMarkersResponse:
         self.asked.append([place.partition for marker in request.markers for place in marker.partitions])
@@ -297,3 +297,13 @@ async def test_failed_markers_share_one_timer_which_ends_with_their_pause(ending
     pauses_s = [call.args[0] for call in call_later.call_args_list]
     assert pauses_s == ([0.1] if ending == "stop" else [0.1, 0.1])
     call_later.return_value.cancel.assert_called_once()
+
+
+async def test_a_marker_for_offsets_is_left_to_the_group_coordinator() -> None:
+    node = Node()
+    node.partition.topic = "__consumer_offsets"
+
+    node.send(HERE)
+
+    assert node.completions == 1
+    assert not node.append.called

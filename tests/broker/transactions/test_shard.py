@@ -320,3 +320,10 @@ def test_outcomes_are_added_to_those_of_other_shards() -> None:
         driver.counts.update(committed=1, timed_out=1)
         driver.end_write()
         assert driver.counts.total() == 3
+
+
+def test_a_new_id_needs_room_for_itself() -> None:
+    driver = Driver()
+    driver.memory.capacity = ID_BYTES
+
+    assert isinstance(driver.ask("init", init), TransactionMemoryFull)

@@ -297,7 +297,7 @@ def test_a_commit_frees_exactly_the_bytes_of_its_entries() -> None:
         driver.node.propose(payload)
     driver.flush()
 
-    for index in (1, 2, 3):
+    for index in (1, 3):
         driver.acknowledge(index, 2)
     driver.node.propose(bytes(6))
 

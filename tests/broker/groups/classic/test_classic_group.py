@@ -779,3 +779,14 @@ def test_a_group_that_never_had_members_has_an_empty_protocol_type() -> None:
     group = Driver().group
 
     assert describe_group(group).protocol_type == stored_value(group, 0, None).protocol_type == ""
+
+
+def test_a_member_that_was_stored_without_a_rebalance_timeout_gets_its_session_timeout() -> None:
+    driver = Driver()
+    driver.stable("a")
+    value = stored_value(driver.group, 0, None)
+    value.members[0].rebalance_timeout = -1
+
+    group = ClassicGroup.from_stored("g", value, driver.limits, 0)
+
+    assert group.members["a"].rebalance_timeout_ms == SESSION_MS
