@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import importlib
 import inspect
 import json
 import os
@@ -22,11 +21,9 @@ import sys
 import textwrap
 import threading
 import time
-import tomllib
 import traceback
 from collections import Counter
 from functools import partial
-from pathlib import Path
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
@@ -35,8 +32,8 @@ import pytest
 from _pytest.runner import runtestprotocol
 from libcst.metadata import MetadataWrapper, PositionProvider
 from mutmut.mutation.mutators import mutation_operators
+from targets import GROUPS, TESTS, functions_in
 
-TESTS = Path(__file__).resolve().parents[1]
 #: The other kinds change texts, or put None where it fails at once.
 KINDS = {"number", "name", "assignment.augmented", "operator.unary", "keyword", "operator", "if_expression"}
 #: The CPU time of the tests that one mutant gets. A survivor's line says how many that were.
@@ -52,18 +49,6 @@ class Mutant(NamedTuple):
     source: str
     lines: range
     description: str
-
-
-def functions_in(module_name, names):
-    for name in names:
-        found = module = importlib.import_module(f"walrusmq.{module_name}")
-        for part in name.split("."):
-            found = vars(found)[part]
-        for each in vars(found).values() if inspect.isclass(found) else [found]:
-            each = getattr(each, "fget", each)
-            # The methods that a dataclass generates have no source.
-            if inspect.isfunction(each) and inspect.unwrap(each).__code__.co_filename == module.__file__:
-                yield each
 
 
 def nodes_in(node, statement):
@@ -212,7 +197,7 @@ class Mutations:
 
 
 def main(group, pattern=""):
-    target = tomllib.loads((TESTS / "mutation" / "targets.toml").read_text())[group]
+    target = GROUPS[group]
     mutations = Mutations(target["code"], pattern)
     options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", "not slow and not soak and not gateway"]
     status = pytest.main([*options, *(str(TESTS / each) for each in target["tests"])], [mutations])

@@ -10,7 +10,7 @@ from support.processes.broker_process import free_port
 
 from walrusmq.runtime.system.linux_network import find_client
 
-pytestmark = pytest.mark.skipif(not os.path.exists("/proc/net/tcp"), reason="needs Linux's table of sockets")
+pytestmark = pytest.mark.linux("only Linux has /proc/net/tcp")
 
 
 def connect(source, destination):
