@@ -2,5 +2,5 @@
 
 Real ones: `apache_kafka`, `kafka_tools` (with `tool_session`), `prometheus`, `browser`, `pythons`, and Docker
 (`containers` and `isolation`).
-Stand-ins: `foreign_broker`, `planned_registry`, and the object stores in `buckets`.
+Stand-ins: `foreign_broker`, `scripted_cluster`, `planned_registry`, and the object stores in `buckets`.
 """
