@@ -186,6 +186,9 @@ async def test_a_crash_in_the_background_raises_in_the_caller(
             with pytest.raises(ZeroDivisionError):
                 await producer.send(topic, b"x")
 
+    with pytest.raises(ZeroDivisionError):  # closing doesn't hide the cause
+        await producer.flush()
+
 
 def test_the_clients_work_with_uvloop(bootstrap: str, topic: str) -> None:
     async def send_and_read() -> list[Record]:

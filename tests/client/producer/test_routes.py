@@ -209,6 +209,10 @@ async def test_with_a_frozen_clock_a_send_works_or_raises_with_advice(broker, le
             for _ in range(2):
                 await producer.send("t")
 
+            answers = [answering(), answering(ErrorCode.NOT_LEADER_OR_FOLLOWER)]
+            broker.answers["Produce"] = lambda request: answers.pop()(request)
+            await producer.send("t")  # the first retry needs no timer
+
 
 async def test_a_producer_works_after_its_tasks_were_cancelled(broker):
     others = asyncio.all_tasks()
