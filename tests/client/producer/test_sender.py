@@ -113,6 +113,22 @@ async def test_a_flush_ends_the_lingering_only_of_earlier_records(cluster):
 
 
 @in_client_time
+async def test_a_response_releases_a_waiting_batch_although_its_other_partition_has_none(cluster):
+    cluster.leaders = [1, 1]
+    async with Producer(ADDRESS, linger_ms=0) as producer:
+        await warm_up(producer, cluster)
+        cluster.delays_s["Produce"] = 0.2
+
+        producer.send_nowait("t", partition=0)
+        producer.send_nowait("t", partition=1)
+        await asyncio.sleep(0.1)
+        await producer.send_nowait("t", partition=0)
+
+    assert sent_partitions(cluster) == [[0, 1], [0]]
+    assert cluster.times_s("Produce") == [0, 0.2]
+
+
+@in_client_time
 async def test_a_retry_does_not_linger_again(cluster):
     cluster.script("Produce", STORED, hang_up, STORED)
     async with Producer(ADDRESS, linger_ms=300) as producer:
