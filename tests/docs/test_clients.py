@@ -41,6 +41,11 @@ def test_the_snippets_print_what_the_page_says(page: str, walrus: Broker, capsys
         assert capsys.readouterr().out == printed
 
 
+@pytest.mark.parametrize("page", ["clients.md", "queues.md"])
+def test_the_snippets_can_be_typed_into_the_prompt_where_a_blank_line_ends_a_block(page: str) -> None:
+    assert not [source for source, _ in snippets(page) if "\n\n " in source]
+
+
 FAILING_DATABASE = """
 attempts = 0
 
