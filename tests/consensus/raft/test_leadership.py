@@ -170,6 +170,17 @@ def test_a_leader_that_steps_down_sends_no_last_heartbeat() -> None:
     assert driver.node.role is Role.FOLLOWER
 
 
+@pytest.mark.parametrize(("heard", "role"), [(2, Role.LEADER), (4, Role.FOLLOWER)], ids=["a voter", "a learner"])
+def test_only_voters_keep_a_leader_from_stepping_down(heard: int, role: Role) -> None:
+    driver = leading(founders=members(1, 2, 3, learners=(4,)), election_max_s=1.0)
+    driver.after(0.75)
+    driver.acknowledge(1, heard)
+
+    driver.after(0.75)
+
+    assert driver.node.role is role
+
+
 def test_an_idle_leader_skips_heartbeats_only_while_all_answer() -> None:
     driver = idling()
     assert not driver.after(0.125)
