@@ -99,6 +99,8 @@ def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
         "sed -i 's/-t/--add-scram x -t/' /etc/kafka/docker/launch",
         "rpk cluster config set enable_sasl true",
     ],
+    # With setproctitle installed, a test's id is in its worker's command line, which the server searches too.
+    ids=["a rule", "an edit", "a login"],
 )
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the script in /proc")
 def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_path: Path, line: str) -> None:
