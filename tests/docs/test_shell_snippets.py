@@ -126,6 +126,10 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     assert terminal.run("walrusmq topics purge logs --older-than 0s --yes 2>&1") == "purged 1 record from logs\n"
 
 
+def newest_snapshot(store: Path) -> Path:
+    return max(path for path in store.glob("*/snapshots/*") if "#" not in path.name)  # "#" marks an unfinished upload
+
+
 def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal, tmp_path: Path) -> None:
     store = tmp_path / "store"
     store.mkdir()
@@ -137,10 +141,11 @@ def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal,
     terminal.serve(serve_live)
     terminal.run("walrusmq produce orders tea milk; walrusmq consume orders --group billing --max 1")
     terminal.close()  # which takes a snapshot
-    of_the_stop = max(store.glob("*/snapshots/*"))
+    of_the_stop = newest_snapshot(store)
+
     terminal.serve(serve_live)
-    eventually(lambda: not of_the_stop.exists())  # the restarted node's own snapshot replaces it
-    snapshot = max(store.glob("*/snapshots/*"))
+    eventually(lambda: newest_snapshot(store) != of_the_stop)  # which the node deletes then, unless it is the oldest
+    snapshot = newest_snapshot(store)
     terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
 
     recipe = snippets("docs/guides/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
