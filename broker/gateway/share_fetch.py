@@ -201,8 +201,10 @@ class _Relay(ABC):
     def _merge_failure(self, node_id: int, verdicts: _Verdicts, response: Any) -> Steps[None]:
         may_have_arrived = isinstance(response, NoResponse) and response.was_sent
         error_class = RequestTimedOut if may_have_arrived else InvalidRecordState
+        error = error_class(_why_failed(node_id, response))
+
         for key in verdicts:
-            self._refuse(key, error_class(_why_failed(node_id, response)))
+            self._refuse(key, error)
             yield
 
     def _result(self, key: PartitionKey) -> Any:
@@ -362,8 +364,10 @@ class _FetchRelay(_Relay):
 
     def _merge_failure(self, node_id: int, verdicts: _Verdicts, response: Any) -> Steps[None]:
         yield from super()._merge_failure(node_id, verdicts, response)
+
+        error = NotLeaderOrFollower(_why_failed(node_id, response))
         for key in self._wanted.get(node_id, ()):
-            self._fail(key, NotLeaderOrFollower(_why_failed(node_id, response)))
+            self._fail(key, error)
             yield
 
     def _refuse(self, key: PartitionKey, error: KafkaError) -> None:

@@ -150,6 +150,11 @@ class PartitionImage:
             len(at) > limit or not assigned.issubset(at) for at in places
         )
 
+    def segment_after(self, segment_id: int) -> SealedSegment | OpenSegment:
+        """The first sealed segment with a higher id, or else the open segment, whatever its id."""
+        place = bisect_right(self.sealed, segment_id, key=attrgetter("id"))
+        return self.sealed[place] if place < len(self.sealed) else self.open
+
     def assign(self, assigned: tuple[int, ...], factor: int, *, is_reassignment: bool) -> None:
         """Set the nodes and the replication factor. Cancelling restores the state before the first reassignment."""
         if not is_reassignment:

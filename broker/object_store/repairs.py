@@ -150,7 +150,7 @@ class Repairs:
             await self._store_again(current, fault)
         elif (original := await original_of(self._image, current.segment, self._downloads)) is not None:
             await self._become_holder(current, fault, replace(current, segment=original))
-        elif isinstance(fault, CorruptObject) or await self._local_bytes(current):
+        elif isinstance(fault, CorruptObject) or await self._local.size_of(current):
             await self._become_holder(current, fault, current)
 
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
@@ -238,10 +238,6 @@ class Repairs:
                     name, partial(write_aborts, self._files, path, aborts, position, segment.end_offset)
                 )
         return position
-
-    async def _local_bytes(self, current: LocalSegment) -> int:
-        path = self._local.folder_of(current).log_of(current.segment)
-        return await self._local.run(name_of(current), partial(self._files.size_of, path)) or 0
 
     def scrub_pause_s(self) -> float:
         delay_s = self._parts.settings.remote_storage_delete_delay_ms / 1000

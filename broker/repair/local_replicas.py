@@ -93,7 +93,7 @@ class LocalReplicas:
 
         partition = topic.partitions[name.partition]
         current = find_sealed(self._image, name)
-        later = next((segment for segment in partition.sealed if segment.id > name.segment_id), partition.open)
+        later = partition.segment_after(name.segment_id)
         end_offset = later.first_offset if current is None else current.segment.end_offset
 
         folder = self._store.folder_of(topic.name, topic.id, name.partition)

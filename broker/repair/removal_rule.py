@@ -119,7 +119,5 @@ def _was_sealed_empty(log: UnlistedLog) -> bool:
 
     A member that was down at the seal may still have batches of such a segment.
     """
-    partition = log.partition
-    place = bisect_right(partition.sealed, log.segment_id, key=attrgetter("id"))
-    later = partition.sealed[place] if place < len(partition.sealed) else partition.open
+    later = log.partition.segment_after(log.segment_id)
     return later.id > log.segment_id and later.first_offset == log.first_offsets[-1]

@@ -23,6 +23,7 @@ from walrusmq.runtime.disk.whole_files import read_exactly
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
 from walrusmq.segments.log.transactions import Aborts
 from walrusmq.segments.reads.committed_reads import (
+    NOTHING_READ,
     CommittedRead,
     Cut,
     cut_committed,
@@ -40,8 +41,6 @@ SMALL_SEGMENT_BYTES = 64 << 10
 """Up to this size, copying a segment into a response costs less than another Fetch would."""
 MAX_JOINED_SEGMENTS = 32
 """How many small segments one read may have. Opening and verifying each takes about 0.1 ms."""
-
-_NOTHING = CommittedRead(None)
 
 
 def read_records(
@@ -103,7 +102,7 @@ def read_committed(partition: ReadablePartition, offset: int, max_bytes: int, mi
     if not partition.log_start_offset <= offset < partition.high_watermark:
         return CommittedRead(read_records(partition, offset, max_bytes, minimum_one))
     if offset >= stable:
-        return _NOTHING
+        return NOTHING_READ
 
     first_offset = partition.log.segment.first_offset
     try:
@@ -209,7 +208,7 @@ def _read_sealed_committed(
     place, records = _read_sealed(partition, offset, max_bytes, minimum_one)
     segment = partition.chain.sealed[place]
     if records is None:
-        return _NOTHING
+        return NOTHING_READ
 
     if isinstance(records, bytes):
         cut = cut_remote(records, stable, segment.end_offset, segment.epoch_at(offset))
@@ -219,7 +218,7 @@ def _read_sealed_committed(
         try:
             cut = cut_sealed_committed(partition.resources.files, records, partition.chain.log(place), offset, stable)
         except IndexBeingRebuilt:
-            return _NOTHING
+            return NOTHING_READ
 
     return CommittedRead(cut.records, cut.aborts + _aborts_after(partition, segment, cut.end_offset))
 
@@ -229,7 +228,7 @@ def _read_open_committed(
 ) -> CommittedRead:
     region = _read_open(partition, offset, max_bytes, minimum_one)
     if region is None:
-        return _NOTHING
+        return NOTHING_READ
 
     log = partition.log
     size = region.size

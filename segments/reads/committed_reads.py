@@ -36,6 +36,9 @@ class CommittedRead(NamedTuple):
     """Whether the records are known to reach the last stable offset."""
 
 
+NOTHING_READ = CommittedRead(None)
+
+
 class RecordsWithAborts(bytes):
     """Batches from another node or the object store. ``aborts`` has only aborts with a marker in the same segment."""
 

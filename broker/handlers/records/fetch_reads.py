@@ -36,7 +36,7 @@ from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.follower.consumer_reads import FollowedPartition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_on, read_records
-from walrusmq.segments.reads.committed_reads import CommittedRead
+from walrusmq.segments.reads.committed_reads import NOTHING_READ, CommittedRead
 from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 READ_COMMITTED = 1
@@ -44,7 +44,6 @@ READ_COMMITTED = 1
 LEFT_TO_LEADER = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.KAFKA_STORAGE_ERROR)
 #: How many encoded answers for the end of a partition are kept, so that its consumers share them.
 MAX_END_ANSWERS = 256
-NOTHING_READ = CommittedRead(None)
 
 
 class FetchReader:
