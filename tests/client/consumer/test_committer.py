@@ -7,7 +7,8 @@ import contextlib
 
 import pytest
 from support.clients.offline import IdleFetcher, elapsed_s, in_client_time
-from support.external.scripted_cluster import ADDRESS, TOPIC_ID, ScriptedCluster, hang_up
+from support.external.broker_script import TOPIC_ID, hang_up
+from support.external.scripted_cluster import ADDRESS, ScriptedCluster
 
 from walrusmq.client import BrokerError, ConnectError, TopicPartition
 from walrusmq.client.consumer.committer import Committer

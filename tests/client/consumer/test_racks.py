@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.external.foreign_broker import HOST, ForeignBroker, foreign_broker
+from support.external.broker_script import HOST
+from support.external.foreign_broker import ForeignBroker, foreign_broker
 from support.nodes.embedded import batch_of
 from support.nodes.replicated_topic import replicated_topic
 from support.waiting import PATIENCE_S, until

@@ -6,7 +6,8 @@ import asyncio
 
 import pytest
 from support.clients.offline import block, elapsed_s, in_client_time
-from support.external.scripted_cluster import ADDRESS, HOST, ScriptedCluster, hang_up
+from support.external.broker_script import HOST, hang_up
+from support.external.scripted_cluster import ADDRESS, ScriptedCluster
 
 from walrusmq.client import BrokerError, Closed, ConnectError, Producer, Timeout, TopicPartition, TransactionAborted
 from walrusmq.client.producer import routes, sender
