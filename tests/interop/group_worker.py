@@ -38,7 +38,8 @@ def confluent_kafka() -> None:
         config["partition.assignment.strategy"] = "cooperative-sticky"
     consumer, producer = Consumer(config), None
     if "transactional" in OPTIONS:
-        producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": GROUP + NAME})
+        advised = {"connections.max.idle.ms": 10_000}  # see "Transactions with librdkafka" in docs/reference/groups.md
+        producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": GROUP + NAME, **advised})
         producer.init_transactions()
     consumer.subscribe([TOPIC], on_assign=lambda *_: None)
     rebalanced = {

@@ -197,18 +197,30 @@ def test_after_a_kill_an_open_transaction_commits_and_an_abandoned_one_times_out
 
 
 @pytest.mark.slow
-def test_librdkafka_sends_its_offsets_once_the_group_has_a_coordinator_again(monkeypatch) -> None:
-    """If FindCoordinator is refused three times in a row, librdkafka never returns from the call."""
-    has_leader, refusals, results = ClusterImage.has_leader, iter(range(4)), []
+@pytest.mark.parametrize(
+    ("answered", "config"),
+    [
+        pytest.param(0, {}, id="lost before the call"),
+        pytest.param(1, {"connections.max.idle.ms": 2000}, id="lost during the call"),
+    ],
+)
+def test_librdkafka_sends_its_offsets_once_the_group_has_a_coordinator_again(monkeypatch, answered, config) -> None:
+    """If FindCoordinator is refused three times in a row, librdkafka asks again only when a connection opens or ends.
+
+    The call's first request is AddOffsetsToTxn. If that is refused, the producer doesn't get so far.
+    """
+    has_leader = ClusterImage.has_leader
+    refusals = iter([False] * answered + [True] * 4)
+    results = []
 
     def leaderless_at_first(image, partition):
         offsets = image.topics_by_name.get(OFFSETS_TOPIC)
-        is_refused = offsets is not None and partition is offsets.partitions[0] and next(refusals, None) is not None
+        is_refused = offsets is not None and partition is offsets.partitions[0] and next(refusals, False)
         return has_leader(image, partition) and not is_refused
 
     with LocalBroker(offsets_topic_num_partitions=1) as broker:
         given = {"bootstrap.servers": broker.bootstrap_servers, "transactional.id": "t", "log_level": 0}
-        producer = confluent_kafka.Producer(given)
+        producer = confluent_kafka.Producer(given | config)
         producer.init_transactions(PROCESS_PATIENCE_S)
         producer.begin_transaction()
         producer.produce("t", b"value")
