@@ -47,7 +47,7 @@ settings.register_profile("explore", deadline=None, suppress_health_check=[Healt
 settings.register_profile("repeatable", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("repeatable")
 
-#: With the default of 700, the garbage collector scans the collected tests and their modules over and over.
+#: With the default of 700, the garbage collector scans the objects of a test's nodes over and over.
 YOUNG_OBJECTS = 20_000
 gc.set_threshold(YOUNG_OBJECTS)
 
@@ -71,6 +71,17 @@ def pytest_configure(config: pytest.Config) -> None:
         for part in Path(walrusmq.__path__[0]).iterdir():
             if part.is_dir():
                 compileall.compile_dir(part.resolve(), quiet=1)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector away from the collected tests and their modules, which live until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
