@@ -8,8 +8,6 @@ which still have the old numbers.
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
-from operator import attrgetter
 
 from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.partitions.pending_reads import read_when_ready
@@ -18,6 +16,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
+from walrusmq.segments.segment import SealedSegment
 
 READ_TIMEOUT_S = 0.2
 """The time limit for reading the batch that decides between two possible ends. On a timeout, the later end is used."""
@@ -29,12 +28,10 @@ async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) 
     if found is None:
         return None
 
-    sealed = chain.sealed
-    place = bisect_right(sealed, epoch, key=attrgetter("id"))
-    if place < len(sealed) and sealed[place].epochs:  # segments with renumbered epochs are never merged
+    first = chain.segment_after(epoch)
+    if isinstance(first, SealedSegment) and first.epochs:  # segments with renumbered epochs are never merged
         return found
 
-    first = sealed[place] if place < len(sealed) else chain.open
     renumbered = end_offset_for_epoch(partition, first.leader_epoch)
     if first.id <= epoch or renumbered is None or renumbered[1] <= found[1]:
         return found
