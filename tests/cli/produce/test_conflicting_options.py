@@ -38,8 +38,8 @@ def test_with_any_options_each_row_is_sent_whole_under_its_names_or_the_user_is_
     chance = random.Random(seed)
     names = ["id", "name", "tier"]
     silent_loads = 0
-    for _ in range(200):
-        tiers = chance.choice([["gold", "silver"], ["1", "2"]])
+    for _ in range(300):
+        tiers = chance.choice([["gold", "silver", "tier"], ["1", "2"]])
         rows = [[f"k{row}", chance.choice(["Ann", "Bo"]), chance.choice(tiers)] for row in range(chance.randint(2, 5))]
         has_header = chance.random() < 0.5
         text = "".join(",".join(cells) + "\n" for cells in [names] * has_header + rows)
@@ -58,11 +58,42 @@ def test_with_any_options_each_row_is_sent_whole_under_its_names_or_the_user_is_
     assert silent_loads > 5
 
 
+TEXT_COLUMNS = {
+    "Stufe": ["gold", "silver", "tin"],
+    "surname": ["Lee", "Öztürk", "O'Neil"],
+    "mail": ["ann@example.org", "Bo@example.org"],
+    "SKU": ["A-17", "b52", "7f3e"],
+}
+
+
+@pytest.mark.parametrize("seed", seeds(1, 100))
+def test_columns_replaces_a_header_that_stands_out_from_texts_but_no_row_that_is_like_them(seed):
+    chance = random.Random(seed)
+    for name, texts in TEXT_COLUMNS.items():
+        rows = [{"a": chance.choice(["Ann", "Bo"]), "b": chance.choice(texts)} for _ in range(chance.randint(2, 6))]
+        table = "".join(f"{row['a']},{row['b']}\n" for row in rows)
+
+        records, notes = load(f"Vorname,{name}\n{table}", columns=("a", "b"))
+        assert [json.loads(sent.value) for sent in records] == rows
+        assert "Line 1 ('Vorname', ...) is the header" in notes
+
+        with pytest.raises(BadInput, match="add --header-line 0"):
+            load(f"Kai,{chance.choice(texts)}\n{table}", columns=("a", "b"))
+
+
+@pytest.mark.parametrize("first_row", ["ann,gold", "ann,x1", "ann,n/a", "安,iron"])
+def test_columns_does_not_take_an_odd_first_row_for_a_header(first_row):
+    with pytest.raises(BadInput, match="--header-line 0 to send it"):
+        load(f"{first_row}\nBo,tin\nKai,gold\n", columns=("a", "b"))
+
+
 @pytest.mark.parametrize(
     ("text", "options", "cause", "remedy", "count"),
     [
         ("Ann,gold\nBo,tin\n", {"columns": ("a", "b")}, "--header-line 0 to send it", {"header_line": 0}, 2),
         ("Who,What\nBo,tin\n", {"columns": ("a", "b")}, "--header-line 1 to leave", {"header_line": 1}, 1),
+        ("al,user\nbo,admin\n", {"columns": ("user", "role")}, "--header-line 0 to send it", {"header_line": 0}, 2),
+        ("Staff\nAnn,x\n", {"columns": ("a", "b"), "header_line": 0}, "--skip-lines", {"skipped_lines": lines(1)}, 1),
         ("b,a\n1,2\n", {"columns": ("a", "b")}, "in the file's order", {"columns": ("b", "a")}, 1),
         ("A,B\n1,2\n", {"columns": ("a", "b"), "header_line": 0}, "use --header-line 1", {"header_line": 1}, 1),
         ("a,b\nx,1\ny,2\n", {"header_line": 2}, "use --header-line 1", {"header_line": 1}, 2),
@@ -99,6 +130,11 @@ def test_a_line_with_a_stray_quote_can_be_skipped_but_not_half_a_row(rows_before
     [
         ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "Line 1 ('Ann', ...) is the header"),
         ("b,a\n1,2\n", {"columns": ("a", "b"), "header_line": 1}, "line 1 has it as column 2"),
+        ("win,spam\nhi,ham\n", {"columns": ("text", "spam")}, "Line 1 ('win', ...) is the header"),
+        ("Who,Tier,\nAnn,gold,\nBo,tin,\n", {"columns": ("a", "b")}, "Line 1 ('Who', ...) is the header"),
+        ("First Name,Town\nAnn,Paris\n", {"columns": ("name", "city")}, "Line 1 ('First Name', ...) is the header"),
+        ("land,2022,2023\nPeru,5,7\n", {"columns": ("a", "b", "c")}, "Line 1 ('land', ...) is the header"),
+        ("id,name,login\n1,Ann,al\n", {"columns": ("id", "full_name", "name")}, "line 1 has it as column 2"),
         ("a,b\n1,ę\n", {"encoding": "gbk"}, "also valid UTF-8"),
         ("Ann,7\nBo,1\n", {"columns": ("a", "b"), "header_line": 1}, "Line 1 ('Ann', ...) is the header"),
         ("a,b\nAnn,x\nBo,y\n", {"skipped_lines": lines(1)}, "Line 2 is the header ('Ann'"),

@@ -44,7 +44,9 @@ except in text. `--rename-column 'Unit Price=unit_price'` or `--columns id,unit_
 schema. A JSON Schema's `date` and `date-time` cells are converted only with --date-format or --time-zone.
 
 An option that contradicts the file is refused, and the error names the remedy. For example, --columns replaces the
-header, so it needs --header-line if the first line could also be a row.
+header, so it needs --header-line if the first line could also be a row. A line that has some of the names, or stands
+out as 'Tier' does above 'gold' and 'tin', is taken for the header, with a note if in doubt. So give --header-line 0
+for each file without a header.
 
 With --format, --json only prints JSON, and the input isn't read as a dump.
 """

@@ -35,7 +35,10 @@ class Columns:
         """Raises UnreadableText if the new names don't fit."""
         if new_names.in_order and len(new_names.in_order) != len(header):
             given = counted(len(new_names.in_order), "name")
-            raise UnreadableText(f"--columns has {given}, but the table has {counted(len(header), 'column')}")
+            raise UnreadableText(
+                f"--columns has {given}, but the table has {counted(len(header), 'column')}: "
+                "give a name for each cell of the first row, or use --skip-lines if that is a title"
+            )
 
         old_names = header
         header = list(new_names.in_order) or header

@@ -50,10 +50,8 @@ def check_lines_above(line: int, names: Sequence[str], above: Sample, below: Sam
     note(f"Line {line} is the header. The lines above it aren't sent, though line {first} has as many cells.")
 
 
-def check_replaced_header(
-    line: int, names: Sequence[str], given: Sequence[str], sample: Sample, note: Note, *, is_guessed: bool
-) -> None:
-    """``--columns`` discards the header, so this line must surely be one, and must not have the names elsewhere."""
+def check_moved_names(line: int, names: Sequence[str], given: Sequence[str], note: Note, *, is_guessed: bool) -> None:
+    """``--columns`` can't reorder columns. But it may pass a name on to a column whose own name it gives up."""
     own = [letters_of(name) or name for name in names]
     wanted = [letters_of(name) or name for name in given]
     for at, letters in enumerate(wanted):
@@ -64,22 +62,40 @@ def check_replaced_header(
             f"--columns has {shown(given[at])} as column {at + 1}, "
             f"but line {line} has it as column {own.index(letters) + 1}"
         )
-        if is_guessed:
+        if is_guessed and own[at] in wanted:
             raise UnreadableText(
                 f"{finding}: give the names in the file's order, or use --rename-column. "
                 f"If it is meant so, add --header-line {line}"
             )
         note(f"{finding}.")
 
-    if not set(own).isdisjoint(wanted):
+
+def check_replaced_header(
+    line: int, names: Sequence[str], given: Sequence[str], sample: Sample, note: Note, *, is_guessed: bool
+) -> None:
+    """``--columns`` discards the header, so this line must look like one. A row may have some of the names, too."""
+    matches = [*map(_has_name, names, given)]
+    has_same_name = any(map(_is_name, names, given))
+    if has_same_name and (all(matches) or sample.count_numbered(line)):
         return
-    if is_guessed and not sample.count_numbered(line):
+
+    if is_guessed and not any(matches) and not sample.is_unlike_rows_below(line):
         raise UnreadableText(
             f"line {line} ({shown(names[0])}, ...) could be a row, or a header that --columns replaces: "
             f"add --header-line 0 to send it, or --header-line {line} to leave it out"
         )
     if is_guessed or any(map(is_data, names)):
         note(f"Line {line} ({shown(names[0])}, ...) is the header, and isn't sent. --header-line 0 sends it.")
+
+
+def _has_name(cell: str, name: str) -> bool:
+    """Whether a cell is this name, perhaps after one more word, as ``Full Name`` is for ``name``."""
+    _, _, rest = cell.partition(" ")
+    return _is_name(cell, name) or _is_name(rest, name)
+
+
+def _is_name(cell: str, name: str) -> bool:
+    return (letters_of(cell) or cell) == (letters_of(name) or name)
 
 
 def check_first_row(line: int, cells: Sequence[str], given: Sequence[str]) -> None:

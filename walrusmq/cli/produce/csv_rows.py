@@ -412,6 +412,7 @@ class CsvReader:
 
         if given := self._new_names.in_order:
             is_guessed = self._header_line is None
+            csv_conflicts.check_moved_names(self.line, names, given, self._note, is_guessed=is_guessed)
             csv_conflicts.check_replaced_header(self.line, names, given, self._start, self._note, is_guessed=is_guessed)
 
     def _name_columns(self, names: list[str], max_width: int) -> None:
