@@ -16,18 +16,18 @@ OAUTHBEARER = "OAUTHBEARER"
 #: Real SCRAM and PLAIN messages have a few hundred bytes. Only tokens are longer.
 MAX_PASSWORD_MESSAGE_BYTES = 1 << 13
 
-_NAME = rb"(?:[^\0=,]++|=2C|=3D)++"
+_NAME = rb"(?>[^\0=,]++|=2C|=3D)++"
 _NONCE = rb"[\x21-\x2b\x2d-\x7e]++"
 #: The GS2 header that begins a message. It declines channel binding, and may name a user to act as.
 _GS2_HEADER = rb"(?P<header>[ny],(?:a=(?P<acts_as>%s))?,)" % _NAME
 _CLIENT_FIRST = re.compile(
-    rb"%s(?P<bare>n=(?P<name>%s),r=(?P<nonce>%s)(?P<extensions>(?:,[A-Za-z]++=[^\0,]*+)*+))"
+    rb"%s(?P<bare>n=(?P<name>%s),r=(?P<nonce>%s)(?P<extensions>(?>,[A-Za-z]++=[^\0,]*+)*+))"
     % (_GS2_HEADER, _NAME, _NONCE)
 )
 _CLIENT_FINAL = re.compile(
-    rb"(?P<signed>c=(?P<header>[^,]++),r=(?P<nonce>%s)(?:,(?!p=)[A-Za-z]++=[^\0,]*+)*+),p=(?P<proof>[^,]++)" % _NONCE
+    rb"(?P<signed>c=(?P<header>[^,]++),r=(?P<nonce>%s)(?>,(?!p=)[A-Za-z]++=[^\0,]*+)*+),p=(?P<proof>[^,]++)" % _NONCE
 )
-_BEARER_MESSAGE = re.compile(rb"%s\x01(?P<pairs>(?:[A-Za-z]++=[\x20-\x7e\t\r\n]*+\x01)++)\x01" % _GS2_HEADER)
+_BEARER_MESSAGE = re.compile(rb"%s\x01(?P<pairs>(?>[A-Za-z]++=[\x20-\x7e\t\r\n]*+\x01)++)\x01" % _GS2_HEADER)
 _BEARER_TOKEN = re.compile(rb"\x01auth=(?i:Bearer) ++([\w.~+/-]++=*+)\x01")
 
 

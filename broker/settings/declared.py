@@ -373,7 +373,7 @@ class AclSettings:
     super_users: str | None = kafkas(
         Text(
             "principals such as User:admin, separated by semicolons",
-            r"(?!.*,\s*User:)(\s*+User:[^;\s][^;]*+|\s*+)(;(\s*+User:[^;\s][^;]*+|\s*+))*+",
+            r"(?!.*,\s*User:)(\s*+User:[^;\s][^;]*+|\s*+)(?>;(?:\s*+User:[^;\s][^;]*+|\s*+))*+",
         ),
         None,
         "The principals that may do everything, whatever the ACLs say: User:admin;User:CN=ops.",

@@ -8,7 +8,7 @@ from typing import NamedTuple
 #: A longer subject matches no pattern. This bounds the time that an operator's pattern can take.
 MAX_SUBJECT_CHARACTERS = 1024
 
-_PART = r"((?:\\.|[^\\/])*+)"
+_PART = r"((?>\\.|[^\\/])*+)"
 _RULE = re.compile(rf"\s*+(?:DEFAULT|RULE:{_PART}/{_PART}/([LU]?))\s*+(?:,|\Z)")
 _REFERENCE = re.compile(r"\\(.)|\$([0-9])")
 

@@ -69,7 +69,7 @@ _IPV6 = r"[0-9A-Fa-f]*+:[0-9A-Fa-f]*+:[0-9A-Fa-f:.]*(?:%[\w.-]+)?"
 #: In a listener, Kafka takes any host with or without brackets.
 _LOOSE_ADDRESS = rf"(?a)\[?({_IPV6}|[\w.-]+)\]?:([0-9]{{1,5}})"
 
-_NUMBER = r"[0-9]++(?:_[0-9]++)*+(?:\.[0-9]++)?+"
+_NUMBER = r"[0-9]++(?>_[0-9]++)*+(?>\.[0-9]++)?+"
 _PLAIN_NUMBER = re.compile(rf"[+-]?{_NUMBER}(?:[eE]\+?[0-9]{{1,2}})?")
 _AMOUNT = re.compile(rf"(?<![0-9_.])({_NUMBER}) *+([A-Za-z]++) *+")
 

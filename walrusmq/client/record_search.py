@@ -47,7 +47,7 @@ _JSON_TERM = re.compile(r"[{}\[\],:]|[^{}\[\],: \t\r\n]+")
 _INNER_SPACE = re.compile(r"(?<=[^ \t\r\n])[ \t\r\n]+(?=[^ \t\r\n])")
 _BACKSLASHES = rb"\\\\{0,%d}+" % (2**MAX_NESTING - 2)
 """How an escape begins, at any level. The first stands alone, since ``re`` skips quickly to a known first byte."""
-_SPACE = rb"(?:[ \t\r\n]++|" + _BACKSLASHES + rb"[trn]){%d,16}+"
+_SPACE = rb"(?>[ \t\r\n]++|" + _BACKSLASHES + rb"[trn]){%d,16}+"
 """Without a limit, a search for "n x" would take quadratic time in a row of escaped line breaks."""
 _NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]+")
 _CASELESS = re.compile(rb"[0-9_.-]{3,}")

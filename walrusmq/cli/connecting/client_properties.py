@@ -57,7 +57,7 @@ KNOWN = frozenset(
 TYPO_LIKENESS = 0.93
 
 _JAAS_START = re.compile(r"\s*+([\w.$]++)\s++(?i:required|requisite|sufficient|optional)\b")
-_JAAS_OPTION = re.compile(r"""\s*+([\w.-]++)\s*+=\s*+(?:"((?:[^"\\]|\\.)*+)"|'((?:[^'\\]|\\.)*+)'|([\w.$@-]++))""")
+_JAAS_OPTION = re.compile(r"""\s*+([\w.-]++)\s*+=\s*+(?:"((?>[^"\\]|\\.)*+)"|'((?>[^'\\]|\\.)*+)'|([\w.$@-]++))""")
 _PLACEHOLDER = re.compile(r"\$\{\w++:[^}]{0,1000}+\}|\{\{ *+[A-Z_]++ *+\}\}")
 
 

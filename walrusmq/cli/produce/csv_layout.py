@@ -23,7 +23,7 @@ _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
 _PERIOD = re.compile(r"(?:1[89]|2[01])[0-9]{2}(?:[-/][0-9]{2}){0,2}")
 _WITH_COMMA = re.compile(r"-?[0-9]{1,30},[0-9]{1,30}")
 _WITH_POINT = re.compile(r"-?[0-9]{1,30}\.[0-9]{1,30}")
-_QUOTED_WORDS = re.compile(r'"[^"]*+"(?: "[^"]*+")++\s*+')
+_QUOTED_WORDS = re.compile(r'"[^"]*+"(?> "[^"]*+")++\s*+')
 
 MAX_YEARS_APART = 10
 """Two numbers that are further apart don't look like the years of neighbouring columns."""

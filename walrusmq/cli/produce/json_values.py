@@ -21,7 +21,7 @@ MAX_USUAL_GAP = 100
 CUT_TOKEN_CHARACTERS = 12
 """An error this close to the end of a chunk may only be a cut word, number or escape."""
 
-_STRING = r'"(?:[^"\\]++|\\.)*+"?'
+_STRING = r'"(?>[^"\\]++|\\.)*+"?'
 _PART = re.compile(_STRING + r"|[,\[{]")
 _STRING_OR_BLANKS = re.compile(rf"({_STRING})|[ \t\r\n]+")
 _BLANKS = re.compile("[ \t\r\n\ufeff]*")  # each of several joined files may have a byte order mark

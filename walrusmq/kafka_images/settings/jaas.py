@@ -16,9 +16,9 @@ FLAGS = ("required", "requisite", "sufficient", "optional")
 OPTIONS_ADVICE = 'must list each user as user_NAME="PASSWORD", with straight quotes'
 
 _TOKEN = re.compile(
-    r"""//[^\n]*+|/\*.*?(?:\*/|\Z)|"(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?|[^\s{};="'/]++|\S""", re.DOTALL
+    r"""//[^\n]*+|/\*.*?(?:\*/|\Z)|"(?>[^"\\\n]|\\.)*+"?|'(?>[^'\\\n]|\\.)*+'?|[^\s{};="'/]++|\S""", re.DOTALL
 )
-_QUOTED = re.compile(r""""(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'""")
+_QUOTED = re.compile(r""""(?>[^"\\]|\\.)*+"|'(?>[^'\\]|\\.)*+'""")
 _BARE_NAME = re.compile(r"\w[\w$.@+-]*+")
 _BARE_VALUE = re.compile(r"[\w$.*-]++", re.ASCII)
 #: The escape sequences of Java's StreamTokenizer, which doesn't support \u.

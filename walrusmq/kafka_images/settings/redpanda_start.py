@@ -75,7 +75,7 @@ PROTECTS = (
 
 _FLAG = re.compile(r"(?<!\S)(--?[a-zA-Z][\w-]*+)=?")
 #: A flag's value ends at a space, except after a comma or in JSON.
-_VALUE = re.compile(r"[^\s=]*+=\W?[\[{].*|(?:,\s*+|\S)*+")
+_VALUE = re.compile(r"[^\s=]*+=\W?[\[{].*|(?>,\s*+|\S)*+")
 #: The flags that only tune Redpanda, or that belong to its HTTP proxy.
 _WITHOUT_EFFECT = re.compile(
     r"--(?:smp|memory|(?:reserve|lock)-memory|overprovisioned|check|mode|tune|cpuset|unsafe-bypass-fsync|install-dir"

@@ -11,7 +11,7 @@ MAX_NAME_CHARACTERS = 200
 
 _ENTRY = re.compile(r"(?:export )?([A-Za-z][\w.-]*+)(?:\s*+[=:]|\s|\Z)\s*+(.*)", re.DOTALL)
 #: Matches a line that begins a new setting. A continued JAAS option looks similar, but its value has quotes.
-_NEXT_SETTING = re.compile(r"""(?:listeners|[a-z]++(?:\.[\w-]++)++)\s*+=\s*+[^"']""")
+_NEXT_SETTING = re.compile(r"""(?:listeners|[a-z]++(?>\.[\w-]++)++)\s*+=\s*+[^"']""")
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.|\Z)", re.DOTALL)
 _WINDOWS_PATH = re.compile(r"""(?:^|,)\s*+["']?(?:[A-Za-z]\\?:|\.\.?)\\(?!\\)""")
 _ESCAPED = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}

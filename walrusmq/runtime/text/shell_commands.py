@@ -24,8 +24,8 @@ CLUSTER_COMMANDS = re.compile(
 Word = str | os.PathLike[str]
 
 _PLAIN = re.compile(r"(?!=)[A-Za-z0-9_@%+=:,./-]+")  # zsh replaces =ls with the path of ls
-_WORD = r"""(?:[^\s'"`]|'[^'`]*+'|"[^"`]*+")++"""
-_BETWEEN_BACKTICKS = re.compile(rf"(?<=`){_WORD}(?: {_WORD})*+(?=`)")
+_WORD = r"""(?>[^\s'"`]|'[^'`]*+'|"[^"`]*+")++"""
+_BETWEEN_BACKTICKS = re.compile(rf"(?<=`){_WORD}(?> {_WORD})*+(?=`)")
 
 
 class UnsafeWord(ValueError):

@@ -19,7 +19,7 @@ MAX_PATTERN_SIZE = 10_000
 MAX_MATCHING_S = 1.0
 """The processor time that all patterns of one call may take."""
 
-_TOKEN = re.compile(r"\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*+\]?|\{([0-9]+)(?:,[0-9]*)?\}|.", re.DOTALL)
+_TOKEN = re.compile(r"\\.|\[\^?\]?(?>\[:\^?\w+:\]|\\.|[^\]\\])*+\]?|\{([0-9]+)(?:,[0-9]*)?\}|.", re.DOTALL)
 _UNCOUNTABLE = re.compile(r"\(\?(?:#|[\w-]*[xV][\w-]*[:)])")
 
 

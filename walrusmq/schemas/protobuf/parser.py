@@ -30,7 +30,7 @@ KEYWORDS = {
 """A type's name can't begin with one of these, except after a dot."""
 _TOKEN = re.compile(
     r"""(\s+|//[^\r\n]*|/\*.*?\*/)|[A-Za-z_]\w*|\.?\d(?:[eE][+-]|[\w.])*"""
-    r"""|"(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|[-+=;:,.(){}<>\[\]]|/(?!\*)""",
+    r"""|"(?>[^"\\\n]|\\.)*+"|'(?>[^'\\\n]|\\.)*+'|[-+=;:,.(){}<>\[\]]|/(?!\*)""",
     re.ASCII | re.DOTALL,
 )
 _NAME_PIECE = re.compile(r"[\w.-]+", re.ASCII)

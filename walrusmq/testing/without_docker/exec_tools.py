@@ -32,7 +32,7 @@ TOOL_TIMEOUT_S = 90.0  # the tools wait a minute for a broker
 #: A flag that takes addresses, perhaps with its value. Other values may look like one, as ``orders:0`` does.
 _ADDRESS_FLAG = re.compile(r"(--?(?:bootstrap-server|bootstrap|broker-list)(?:=|\Z)|-b)(.*)", re.DOTALL)
 #: A part of a script in which a shell would expand and redirect nothing.
-_PLAIN = r"""(?:[^|&;<>$`'"\\]|\\.|'[^']*+'|"(?:[^"$`\\]|\\.)*+")*+"""
+_PLAIN = r"""(?>[^|&;<>$`'"\\]|\\.|'[^']*+'|"(?>[^"$`\\]|\\.)*+")*+"""
 _SCRIPT = re.compile(rf"(?s)\s*+(?:echo\s({_PLAIN})\|)?({_PLAIN})")
 
 
