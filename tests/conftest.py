@@ -22,6 +22,7 @@ from interop.compat.programs import Workshop
 from support import seeds
 from support.background_errors import no_background_errors  # noqa: F401 (a fixture for all tests)
 from support.nodes import through_gateway
+from support.ports import own_ports
 from support.skips import (  # noqa: F401 (hooks)
     pytest_addoption,
     pytest_check_skipped_file,
@@ -51,11 +52,22 @@ settings.load_profile("repeatable")
 YOUNG_OBJECTS = 20_000
 gc.set_threshold(YOUNG_OBJECTS)
 
+#: Tests spend about half of their time waiting for nodes.
+WORKERS_PER_CORE = 2
+#: Each worker collects all tests, and claims a block of ports. Two runs of this size find enough blocks.
+MAX_WORKERS = 12
+
 
 def leaves_out(config: pytest.Config, mark: str) -> bool:
     """Whether ``-m`` is sure to leave out every test with this mark."""
     marks = config.getoption("markexpr")
     return f"not {mark}" in marks.split(" and ") and " or " not in marks
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return min(WORKERS_PER_CORE * cores, MAX_WORKERS)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -118,6 +130,12 @@ def no_garbage_from_earlier_files() -> None:
     """Collect garbage before a test counts sockets. Freeze the surviving objects, since scanning them stalls nodes."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def claimed_ports() -> None:
+    """Open the socket that claims this process's ports before a test counts sockets."""
+    own_ports()
 
 
 @pytest.fixture(scope="session", autouse=True)

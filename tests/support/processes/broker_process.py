@@ -6,41 +6,29 @@ import contextlib
 import itertools
 import json
 import os
-import random
 import signal
 import socket
 import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from support.background_errors import check_output
+from support.ports import own_ports
 from support.processes.forked_command import ForkedCommand, Prepare
 from support.waiting import PROCESS_PATIENCE_S
 
 POLL_S = 0.002
 ADDRESSES = ("listen", "internal_listen", "http_listen")
-#: Below the ephemeral port range, so that a restarted broker finds its ports still free.
-PORTS = range(20_000, 32_768)
 MAX_TRIED_PORTS = 100
-
-
-def _own_ports() -> Iterator[int]:
-    """Cycle through this pytest worker's own ports, so that a stopped broker's port doesn't go to another broker."""
-    share = len(PORTS) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    first = share * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % (len(PORTS) - share + 1)
-    return itertools.cycle(PORTS[first + random.randrange(share // 4) : first + share])
-
-
-_PORTS = _own_ports()
 
 
 def free_port() -> int:
     """A port that nothing listens on. Unlike one that the system picks, it stays free until the test uses it."""
-    for port in itertools.islice(_PORTS, MAX_TRIED_PORTS):
+    for port in itertools.islice(own_ports(), MAX_TRIED_PORTS):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
             return port
