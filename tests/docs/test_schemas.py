@@ -10,16 +10,17 @@ from support.processes.pages import LIMIT_S, snippets
 from walrusmq.cli import main
 
 PAGE = "docs/guides/schemas.md"
-FIRST, CHANGED = snippets(PAGE, "json")
+FIRST, CHANGED, WITH_DEFAULT = snippets(PAGE, "json")
 
 
 @pytest.mark.slow
 def test_the_test_on_the_page_passes(tmp_path):
     (tmp_path / "orders.avsc").write_text(FIRST)
+    (tmp_path / "orders-2.avsc").write_text(WITH_DEFAULT)
     (tmp_path / "test_orders.py").write_text("\n".join(snippets(PAGE, "python")))
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    assert "3 passed" in done.stdout, done.stdout + done.stderr
 
 
 def test_the_change_on_the_page_is_refused_until_it_has_a_default(walrus, tmp_path, monkeypatch, capsys):
@@ -35,5 +36,5 @@ def test_the_change_on_the_page_is_refused_until_it_has_a_default(walrus, tmp_pa
             assert printed.startswith(shown.removesuffix("...\n"))
     assert all(word in printed for word in ("quantity", "READER_FIELD_MISSING_DEFAULT_VALUE", "default"))
     assert main(["schemas", "register", "orders.avsc"]) == 1
-    (tmp_path / "orders.avsc").write_text(CHANGED.replace('"type": "int"', '"type": "int", "default": 1'))
+    (tmp_path / "orders.avsc").write_text(WITH_DEFAULT)
     assert main(["schemas", "check", "orders.avsc"]) == 0

@@ -4,18 +4,23 @@ import copy
 import io
 import json
 import random
+import re
+from collections import Counter
 from contextlib import suppress
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from uuid import UUID
 
 import avro.compatibility
+import avro.errors
+import avro.io
 import avro.schema
 import fastavro
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import SerializationContext
+from fastavro.read import SchemaResolutionError
 
 from walrusmq.schemas.avro import AvroSchema
 from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
@@ -367,3 +372,138 @@ def test_a_field_may_not_match_two_of_the_writer():
     (problem,) = reader.problems(parse(record(field("old", "int"), field("new", "int"))))
     assert problem.rule == "AMBIGUOUS_FIELD_ALIAS"
     assert not reader.problems(parse(record(field("new", "int"))))
+
+
+def read_as(reader, writer, value, **options):
+    written = parse(writer)
+    return written.read_as(parse(reader)).decode(written.encode(value), **options)
+
+
+def with_aliases_applied(writer, reader):
+    """The library's decoder knows no aliases, so rename the writer's types for it, as the specification describes."""
+    text = json.dumps(writer)
+    for alias in re.findall(r'"name": "(T\w*)x"', json.dumps(reader)):
+        text = text.replace(f'"{alias}"', f'"{alias}x"')
+    return json.loads(text)
+
+
+def what_is_read(read, *arguments, refusal):
+    try:
+        return [read(*arguments)]
+    except refusal:
+        return []
+
+
+def read_by_avro(data, writer, reader):
+    schemas = [avro.schema.parse(json.dumps(schema)) for schema in (with_aliases_applied(writer, reader), reader)]
+    return avro.io.DatumReader(*schemas).read(avro.io.BinaryDecoder(io.BytesIO(data)))
+
+
+def test_a_readers_schema_gives_what_the_libraries_give():
+    outcomes = Counter()
+    for seed in range(1000):
+        writer, reader = some_pair(seed)
+        if reader == writer:
+            continue
+        written = parse(writer)
+        is_compatible = not parse(reader).problems(written)
+        resolving = written.read_as(parse(reader))
+        rng = random.Random(seed)
+        for _ in range(3):
+            data = written.encode(some_value(rng, writer))
+            ours = what_is_read(resolving.decode, data, refusal=DoesNotFit)
+            by_avro = what_is_read(read_by_avro, data, writer, reader, refusal=avro.errors.AvroException)
+            by_fastavro = what_is_read(
+                fastavro.schemaless_reader, io.BytesIO(data), writer, reader, refusal=SchemaResolutionError
+            )
+            assert ours or not is_compatible, seed
+            if not (is_compatible or by_avro or by_fastavro) and re.search(r"\[]|{}", repr(ours)[1:-1]):
+                continue  # Only we read an empty array or map whose items wouldn't match.
+            # The avro library lacks an enum's default, and the promotions between strings and bytes.
+            assert ours == (by_avro or by_fastavro), seed
+            outcomes[bool(ours), bool(by_avro)] += 1
+    assert min(outcomes[True, True], outcomes[False, False]) > 100, outcomes
+
+
+def test_a_schema_reads_its_own_data_unchanged():
+    for seed in range(200):
+        schema, _ = some_pair(seed)
+        value = some_value(random.Random(seed), schema)
+        assert repr(read_as(schema, schema, value)) == repr(parse(schema).decode(parse(schema).encode(value))), seed
+
+
+NOON = datetime(2030, 1, 31, 12, tzinfo=UTC)
+RENAMED = record(field("old", "int", aliases=["a"]), field("a", "int", default=7))
+
+
+@pytest.mark.parametrize(
+    ("reader", "writer", "value", "wanted"),
+    [
+        ("double", "int", 3, 3.0),
+        ("float", "long", 2**24 + 1, float(2**24)),
+        ("string", "bytes", "é".encode(), "é"),
+        ("bytes", "string", "é", "é".encode()),
+        (["double", "long"], "long", 2**60 + 1, 2**60 + 1),
+        (["null", "double", "long"], "int", 1, 1.0),
+        ("long", ["null", "int"], 1, 1),
+        (enum("NEW", default="NEW"), enum("NEW", "FULL"), "FULL", "NEW"),
+        (record(field("b", "long", aliases=["a"])), record(field("a", "int")), {"a": 1}, {"b": 1}),
+        (record(name="Ebb", aliases=["Tide"]), record(field("a", array("int"))), {"a": [1]}, {}),
+        (RENAMED, record(field("a", "int")), {"a": 1}, {"old": 1, "a": 7}),
+        (RENAMED, RENAMED, {"old": 1, "a": 2}, {"old": 1, "a": 2}),
+        (record(field("a", "bytes", default="\xff")), record(), {}, {"a": b"\xff"}),
+        (record(field("a", logical("date", "int"), default=1)), record(), {}, {"a": date(1970, 1, 2)}),
+        (record(field("a", ["null", "int"], default=None)), record(), {}, {"a": None}),
+        (logical("timestamp-micros", "long"), logical("timestamp-millis", "long"), NOON, NOON),
+        (logical("timestamp-millis", "long"), "long", int(NOON.timestamp()) * 1000, NOON),
+        ("long", logical("timestamp-millis", "long"), NOON, int(NOON.timestamp()) * 1000),
+        (PRICE | {"precision": 9, "scale": 3}, PRICE, Decimal("12.50"), Decimal("12.50")),
+    ],
+)
+def test_a_reader_gets_promotions_aliases_and_defaults(reader, writer, value, wanted):
+    assert repr(read_as(reader, writer, value)) == repr(wanted)
+
+
+@pytest.mark.parametrize(
+    ("reader", "writer", "value", "complaint"),
+    [
+        (record(field("a", "int")), record(), {}, "Tide.a: the writer's schema lacks it"),
+        (record(field("a", "int")), record(field("a", "long")), {"a": 1}, "Tide.a: the reader's int can't read"),
+        (["null", "int"], "string", "", "has no branch for the writer's string"),
+        (record(name="Ebb"), record(), {}, "the reader's record Ebb can't read the writer's record Tide"),
+        (enum("NEW"), enum("NEW", "FULL"), "FULL", "lacks FULL, and has no default"),
+        ("string", "bytes", b"\xff", "not UTF-8"),
+        (logical("timestamp-millis", "long"), logical("date", "int"), 1, "can't read the writer's date"),
+        (
+            record(field("c", "int", aliases=["a", "b"])),
+            record(field("a", "int"), field("b", "int")),
+            {"a": 1, "b": 2},
+            "Tide.c: its aliases match the writer's a and b",
+        ),
+    ],
+)
+def test_what_a_reader_cannot_take_is_refused_with_its_field(reader, writer, value, complaint):
+    with pytest.raises(DoesNotFit, match=complaint):
+        read_as(reader, writer, value)
+
+
+def test_a_default_has_the_form_of_a_written_value_and_is_never_shared():
+    reader = array(record(field("tags", array("bytes"), default=["a"])))
+    first, second = read_as(reader, array(record()), [{}, {}], as_json=True)
+    assert first == second == {"tags": ["a"]}
+    assert first["tags"] is not second["tags"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "default"), [(array("null"), [None] * 1000), ("string", "x" * 64_000)], ids=["n", "s"]
+)
+def test_a_few_bytes_cannot_ask_for_defaults_without_end(kind, default):
+    with pytest.raises(DoesNotFit, match="steps"):
+        read_as(array(record(field("a", kind, default=default))), array(record()), [{}] * 1000)
+
+
+def test_a_readers_schema_keeps_the_limits_on_depth_and_counts():
+    with pytest.raises(DoesNotFit, match="levels deep"):
+        parse(CHAIN).read_as(parse(CHAIN)).decode(b"\x02" * 500 + b"\x00")
+    with pytest.raises(DoesNotFit, match="steps"):
+        parse(array("null")).read_as(parse(array("null"))).decode(parse("long").encode(2**40) + b"\x00")

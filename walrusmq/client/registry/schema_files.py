@@ -7,6 +7,7 @@ import re
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 from itertools import islice
 from os import PathLike
 from pathlib import Path
@@ -15,7 +16,7 @@ from typing import Any
 from walrusmq.runtime.text.saved_text import UnreadableText, read_text
 from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.json_text import without_comments
-from walrusmq.schemas.schema import InvalidSchema
+from walrusmq.schemas.schema import InvalidSchema, Schema
 
 MAX_FILES = 200
 TYPES = {".avsc": "AVRO", ".proto": "PROTOBUF"}
@@ -51,6 +52,20 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
     name = Path("the schema")
     is_json = without_comments(text).lstrip().startswith(("{", "[", '"'))
     return SchemaFile(name, text, _type_of(_json(name, text)) if is_json else "PROTOBUF", {})
+
+
+def parse_file(file: SchemaFile) -> Schema:
+    """Parse a file with its imports, without a registry. Raises InvalidSchema and MissingExtra."""
+
+    @cache
+    def parse(file: SchemaFile) -> Schema:
+        imports = {name: parse(imported) for name, imported in file.imports.items()}
+        try:
+            return schema_class(file.schema_type).parse(file.text, imports)
+        except InvalidSchema as error:
+            raise InvalidSchema(f"{file.path}: {error}") from None
+
+    return parse(file)
 
 
 def _read_generated_file(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:

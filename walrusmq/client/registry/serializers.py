@@ -14,7 +14,7 @@ from walrusmq.client.records import LoadingSerializer
 from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
-from walrusmq.client.registry.schema_files import SchemaFile, schema_from
+from walrusmq.client.registry.schema_files import SchemaFile, parse_file, schema_from
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.schemas.building import Builder
@@ -192,6 +192,15 @@ class Unknown(NamedTuple):
     until_s: float
 
 
+def _parse_reader(file: SchemaFile) -> Schema:
+    if file.schema_type != "AVRO":
+        raise InvalidSchema(
+            f"reader_schema is only for Avro, and the type of {file.path} is {file.schema_type}."
+            " Pass a class as into=, and give its new fields defaults"
+        )
+    return parse_file(file)
+
+
 class SchemaDeserializer(LoadingDeserializer):
     """A consumer's ``key_deserializer`` or ``value_deserializer``. It reads each record with the schema that it names.
 
@@ -206,6 +215,8 @@ class SchemaDeserializer(LoadingDeserializer):
             identifies its message by position, and each map declares a hidden message for its entries. Pass True if the
             writers count those hidden messages, as Python's serializers do, or False if they don't, like most of
             Java's.
+        reader_schema: The Avro schema that your code expects: a file's path, a schema's text or a dict. Each record is
+            converted to it, so an older record gets the defaults of the fields that it lacks. It isn't registered.
     """
 
     def __init__(
@@ -214,8 +225,10 @@ class SchemaDeserializer(LoadingDeserializer):
         into: Callable[..., Any] | None = None,
         *,
         count_map_entries: bool | None = None,
+        reader_schema: str | PathLike[str] | Mapping[str, Any] | None = None,
     ) -> None:
         self._registry = SchemaRegistry(registry) if isinstance(registry, str) else registry
+        self._reader = None if reader_schema is None else _parse_reader(schema_from(reader_schema))
         self._into = into
         self._count_map_entries = count_map_entries
         self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None
@@ -237,13 +250,19 @@ class SchemaDeserializer(LoadingDeserializer):
     async def load(self, missing: Any) -> None:
         found: Schema | Unknown
         try:
-            found = await _parse_schema(self._registry, await self._registry.schema(missing), self._count_map_entries)
+            found = await self._parse(await self._registry.schema(missing))
         except (RegistryError, InvalidSchema) as error:
             if isinstance(error, RegistryError) and error.status != NOT_FOUND:
                 raise
             found = Unknown(f"schema {missing}: {error}", perf_counter() + UNKNOWN_FOR_S)
         with self._lock:
             self._loaded[missing] = found
+
+    async def _parse(self, text: SchemaText) -> Any:
+        if self._reader is not None and text.schema_type != "AVRO":
+            raise InvalidSchema(f"its type is {text.schema_type}, but reader_schema is Avro")
+        schema = await _parse_schema(self._registry, text, self._count_map_entries)
+        return schema if self._reader is None else schema.read_as(self._reader)
 
     def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False, as_json: bool = False) -> Any:
         """Decode a key or value whose schema is loaded, without I/O. Raises DoesNotFit."""

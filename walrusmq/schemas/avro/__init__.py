@@ -8,6 +8,7 @@ We traverse records, collections and unions ourselves, to limit the work and to 
 - ``printer`` prints those types as Avro's Java library does.
 - ``compatibility`` says why one type can't read another's data.
 - ``encoder`` and ``decoder`` turn values into bytes and back.
+- ``resolver`` decodes one schema's data as another schema describes it.
 - ``logical`` converts dates, times, decimals and UUIDs.
 """
 

@@ -33,7 +33,7 @@ class Comparison:
         elif reader.kind == "union":
             yield from self._union(reader, writer, path, depth)
         elif reader.kind != writer.kind:
-            if not _is_promoted(reader.kind, writer.kind):
+            if not is_promoted(reader.kind, writer.kind):
                 reason = f"The reader's {reader} can't read the writer's {writer}."
                 yield Problem("TYPE_MISMATCH", path, reason, f"Use a union of both types. {_NEW_FIELD}")
         elif reader.members:
@@ -43,24 +43,14 @@ class Comparison:
             yield from self._named(reader, writer, path, depth)
 
     def _union(self, reader: Type, writer: Type, path: str, depth: int) -> Iterator[Problem]:
-        """Check the union branch that a reader would choose. Libraries choose by name and kind, not by fields."""
-        self._budget.spend(len(reader.members) // 8)
-        alike = [branch for branch in reader.members if branch.kind == writer.kind]
-        chosen = [branch for branch in alike if branch.full_name == writer.full_name]
-        chosen = chosen or [branch for branch in alike if self._has_name_of(branch, writer)]
-
-        if chosen:
-            yield from self.problems(chosen[0], writer, path, depth)
-        elif not any(_is_promoted(branch.kind, writer.kind) for branch in reader.members):
+        if branch := branch_for(reader, writer, self._budget):
+            yield from self.problems(branch, writer, path, depth)
+        else:
             reason = f"The reader's union {reader} has no branch for the writer's {writer}."
             yield Problem("MISSING_UNION_BRANCH", path, reason, f"Keep {writer.label} in the reader's union.")
 
-    def _has_name_of(self, reader: Type, writer: Type) -> bool:
-        self._budget.spend(1 + len(reader.aliases) // 8)
-        return reader.name == writer.name or writer.full_name in reader.aliases
-
     def _named(self, reader: Type, writer: Type, path: str, depth: int) -> Iterator[Problem]:
-        if not self._has_name_of(reader, writer):
+        if not has_name_of(reader, writer, self._budget):
             reason = f"The reader's {reader} has another name than the writer's {writer}."
             way_out = f'Keep the name, or give the reader "aliases": ["{writer.full_name}"].'
             yield Problem("NAME_MISMATCH", path, reason, way_out)
@@ -89,8 +79,23 @@ class Comparison:
             yield Problem("READER_FIELD_MISSING_DEFAULT_VALUE", path, reason, way_out)
 
 
+def branch_for(union: Type, writer: Type, budget: Budget) -> Type | None:
+    """The branch that a reader chooses: by name and kind, not by fields. As in Java, a promotion comes last."""
+    budget.spend(len(union.members) // 8)
+    alike = [branch for branch in union.members if branch.kind == writer.kind]
+    chosen = [branch for branch in alike if branch.full_name == writer.full_name]
+    chosen = chosen or [branch for branch in alike if has_name_of(branch, writer, budget)]
+    chosen = chosen or [branch for branch in union.members if is_promoted(branch.kind, writer.kind)]
+    return chosen[0] if chosen else None
+
+
+def has_name_of(reader: Type, writer: Type, budget: Budget) -> bool:
+    budget.spend(1 + len(reader.aliases) // 8)
+    return reader.name == writer.name or writer.full_name in reader.aliases
+
+
 @cache
-def _is_promoted(reader_kind: str, writer_kind: str) -> bool:
+def is_promoted(reader_kind: str, writer_kind: str) -> bool:
     if reader_kind not in PRIMITIVES or writer_kind not in PRIMITIVES:
         return False
     reader = PrimitiveSchema(reader_kind)  # type: ignore[no-untyped-call]

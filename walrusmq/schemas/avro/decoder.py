@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import struct
+from collections.abc import Callable
 from io import BytesIO
 from typing import Any
 
@@ -42,29 +43,43 @@ class _Binary(BinaryDecoder):
 
 
 class Decoder:
-    """Decodes one key or value. A `Budget` limits the work."""
+    """Decodes one key or value. A `Budget` limits the work.
 
-    def __init__(self, data: bytes, *, as_json: bool) -> None:
+    With ``keeps_names``, records are `Fields`, whose names tell apart the branches of a union.
+    """
+
+    def __init__(
+        self, data: bytes, *, as_json: bool = False, keeps_names: bool = False, budget: Budget | None = None
+    ) -> None:
         self._binary = _Binary(data)
         self._as_json = as_json
-        self._budget = Budget.for_input(len(data))
+        self._keeps_names = keeps_names
+        self._budget = budget or Budget.for_input(len(data))
 
     def read_all(self, root: Type) -> Any:
         """Decode one value, which must use up the data. Raises ``TypeMismatch`` or ``LimitExceeded``."""
-        value = self._read(root, 0)
+        value = self._read_root(root)
         if self._binary.left:
             raise TypeMismatch(f"{self._binary.left:,} bytes are left over, so another schema wrote the data")
         return value
 
+    def _read_root(self, root: Type) -> Any:
+        return self._read(root, 0)
+
     def _read(self, type_: Type, depth: int) -> Any:
         self._budget.spend(depth=depth)
         if type_.kind == "union":
-            type_ = type_.members[self._index(len(type_.members), "union's branch")]
+            type_ = self._written_branch(type_)
         if type_.kind == "record":
             return self._record(type_, depth)
         if type_.members:
-            return self._collection(type_, depth)
-        value = self._simple(type_)
+            return self._collection(type_, depth, self._read)
+        return self._presented(type_, self._simple(type_))
+
+    def _written_branch(self, union: Type) -> Type:
+        return union.members[self._index(len(union.members), "union's branch")]
+
+    def _presented(self, type_: Type, value: Any) -> Any:
         if type_.extras and (name := logical.logical_type(type_)):
             value = logical.from_stored(name, type_, value)
             return logical.to_json(name, value) if self._as_json else value
@@ -117,9 +132,12 @@ class Decoder:
             except TypeMismatch as mismatch:
                 mismatch.keys.append(name)
                 raise
-        return result
+        return self._as_record(record, result)
 
-    def _collection(self, type_: Type, depth: int) -> Any:
+    def _as_record(self, record: Type, values: dict[str, Any]) -> dict[str, Any]:
+        return Fields(record.name, values) if self._keeps_names else values
+
+    def _collection(self, type_: Type, depth: int, read_item: Callable[[Type, int], Any]) -> Any:
         result: dict[Any, Any] = {}
         while count := self._binary.read_long():
             if count < 0:
@@ -129,18 +147,11 @@ class Decoder:
             for _ in range(abs(count)):
                 key = self._string() if type_.kind == "map" else len(result)
                 try:
-                    result[key] = self._read(type_.members[0], depth + 1)
+                    result[key] = read_item(type_.members[0], depth + 1)
                 except TypeMismatch as mismatch:
                     mismatch.keys.append(key)
                     raise
         return result if type_.kind == "map" else list(result.values())
-
-
-class NamingDecoder(Decoder):
-    """Returns records as `Fields`, whose names tell apart the branches of a union."""
-
-    def _record(self, record: Type, depth: int) -> dict[str, Any]:
-        return Fields(record.name, super()._record(record, depth))
 
 
 def _for_json(type_: Type, value: Any) -> Any:

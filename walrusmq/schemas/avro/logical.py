@@ -51,13 +51,14 @@ def logical_type(type_: Type) -> str | None:
     return None if name == "uuid" and type_.kind == "fixed" and type_.size != 16 else name
 
 
-def _family(name: str) -> str:
+def family_of(name: str) -> str:
+    """A logical type's name without its unit."""
     return name.rpartition("-")[0] or name
 
 
 def python_class(name: str) -> str:
     """The name of the class that the values of a logical type have."""
-    return {"decimal": "Decimal", "uuid": "UUID", "date": "date", "time": "time"}.get(_family(name), "datetime")
+    return {"decimal": "Decimal", "uuid": "UUID", "date": "date", "time": "time"}.get(family_of(name), "datetime")
 
 
 def from_json(name: str, value: Any) -> Any:
@@ -68,19 +69,19 @@ def from_json(name: str, value: Any) -> Any:
         return Decimal(str(value) if isinstance(value, float) else value)
     if not isinstance(value, str):
         return value
-    parse, example = _TYPED[_family(name)]
+    parse, example = _TYPED[family_of(name)]
     try:
         parsed = parse(value)  # type: ignore[operator]
     except (ValueError, ArithmeticError):
         raise TypeMismatch(f"{shown(value)} is no {name}, such as {example!r}") from None
-    if _family(name) == "timestamp" and parsed.tzinfo is None:
+    if family_of(name) == "timestamp" and parsed.tzinfo is None:
         raise TypeMismatch(f"{shown(value)} needs a time zone, as in {example!r}")
     return parsed
 
 
 def to_stored(name: str, type_: Type, value: Any) -> Any:
     """The underlying value for an object. Any other value stays as it is."""
-    family = _family(name)
+    family = family_of(name)
     unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
 
     if family == "decimal" and isinstance(value, Decimal):
@@ -122,7 +123,7 @@ def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
 
 def from_stored(name: str, type_: Type, stored: Any) -> Any:
     """Convert a stored value to a Python object. A value that Python can't represent, like the year 10000, is kept."""
-    family = _family(name)
+    family = family_of(name)
     unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
     if family == "decimal":
         if len(stored) > MAX_PRECISION:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from copy import copy
+from functools import partial
 from typing import Any, Self
 
 from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.compatibility import Comparison
-from walrusmq.schemas.avro.decoder import Decoder, NamingDecoder
+from walrusmq.schemas.avro.decoder import Decoder
 from walrusmq.schemas.avro.encoder import Encoder, Form
 from walrusmq.schemas.avro.logical import logical_type
 from walrusmq.schemas.avro.model import Type, TypeMismatch
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
+from walrusmq.schemas.avro.resolver import Resolver
 from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
 from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, Problem, Schema
 
@@ -41,6 +44,7 @@ class AvroSchema(Schema):
         self._root = parser.parse(text)
         self._named: dict[str, Type] = parser.named
         self._path = self._root.name or "value"
+        self._decoder: Callable[..., Decoder] = Decoder
         # Printing moves each definition to its first use, which can exceed the limits on size and depth.
         if parser.has_forward_references:
             json_text.read_schema(self.canonical())
@@ -83,11 +87,17 @@ class AvroSchema(Schema):
             raise DoesNotFit(f"{self._path}: {error}.") from None
         return encoder.buffer.getvalue()
 
+    def read_as(self, reader: Self) -> Self:
+        """This schema, but decoding into the reader's fields and types, with its defaults and aliases."""
+        resolving = copy(self)
+        resolving._decoder = partial(Resolver, reader._root)
+        return resolving
+
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
-        return self._read(Decoder(data, as_json=as_json))
+        return self._read(self._decoder(data, as_json=as_json))
 
     def decode_for_class(self, data: bytes, name: str) -> Any:
-        return self._read(NamingDecoder(data, as_json=False))
+        return self._read(self._decoder(data, keeps_names=True))
 
     def _read(self, decoder: Decoder) -> Any:
         try:
