@@ -55,6 +55,28 @@ def test_arguments_and_lines_become_records_in_order(run: Run) -> None:
     assert run("consume", "plain") == b"one\ntwo words\nthree\n\xff\n\nlast\n"
 
 
+@pytest.mark.parametrize(
+    ("name", "remedy"),
+    [
+        *((name, "--json") for name in ("csv", "jsonl", "JSON")),
+        ("lines", "'{value}'"),
+        ("value", "'{value}'"),
+        (r"timestamp,Key\tvalue", r"'{timestamp},{key}\t{value}'"),
+    ],
+)
+def test_the_name_of_a_format_or_a_field_is_refused_and_commits_nothing(run: Run, name: str, remedy: str) -> None:
+    topic = f"named-{name.encode().hex()}"
+    run("produce", topic, "INV-1")
+    assert remedy in run("consume", topic, "--group", topic, "--format", name, code=2).decode()
+    assert run("consume", topic, "--group", topic) == b"INV-1\n"
+
+
+def test_other_constant_text_is_a_template(run: Run) -> None:
+    run("produce", "counted", "a", "b")
+    for text in (".", "", "x", "one value", "100%"):
+        assert run("consume", "counted", "--format", text) == f"{text}\n{text}\n".encode()
+
+
 def test_keys_headers_files_and_tombstones(run: Run, tmp_path: Path) -> None:
     (tmp_path / "whole").write_bytes(b"a\nb")
     run("produce", "keyed", "--key-separator", "=", "-H", "source=test", given=b"k=v=w\n")

@@ -32,10 +32,19 @@ PERCENT_FIELDS = {
     "h": "headers",
 }
 """The same fields in kcat's formats. ``%v`` comes from rpk."""
+FORMAT_NAMES = {
+    **dict.fromkeys(("json", "jsonl", "ndjson", "yaml", "xml"), "for JSON with one record on each line, use --json"),
+    **dict.fromkeys(("lines", "raw", "text", "plain"), "for the values alone, use --format '{value}'"),
+    **dict.fromkeys(("csv", "table"), "use a template such as '{key},{value}', which quotes nothing, or use --json"),
+    "tsv": r"use a template such as '{key}\t{value}', which quotes nothing, or use --json",
+    **dict.fromkeys(("avro", "protobuf"), "records that name a schema are decoded without --format"),
+}
+"""The formats of ``produce`` and of other tools, each with what to type here instead."""
 BASE64 = "_base64"
 """The suffix of a JSON field whose bytes aren't text."""
 
 _FIELD = re.compile(r"\{(?:" + "|".join(FIELDS) + r")\b")
+_WORD = re.compile(r"\w+")
 _PERCENT = re.compile(r"%([A-Za-z%])")
 _LEFT_BY_JSON = re.compile("[\x7f-\x9f\u2028\u2029]")
 """Characters that JSON leaves unescaped, but that terminals interpret or that programs treat as line breaks."""
@@ -91,6 +100,7 @@ def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
 
     if template == "json":
         return json_line
+    _refuse_bare_names(template)
     braces = _with_braces(unescaped(template))
     text = visible if is_for_terminal else _text
 
@@ -109,6 +119,18 @@ def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
 
     line(Record("", 0, 0, 0, None, None))
     return line
+
+
+def _refuse_bare_names(template: str) -> None:
+    """Raise ValueError for a template such as ``csv`` or ``key,value``. Other constant text is a template."""
+    text = unescaped(template).strip().lower()
+    if text in FORMAT_NAMES:
+        raise ValueError(f"{template!r} would only print that word: {FORMAT_NAMES[text]}")
+
+    words = _WORD.findall(text)
+    if words and set(words) <= set(FIELDS) and "{" not in text:
+        meant = re.sub("|".join(FIELDS), r"{\g<0>}", template.lower())
+        raise ValueError(f"{template!r} would only print that text: put fields in braces, as in '{meant}'")
 
 
 def unescaped(text: str) -> str:
