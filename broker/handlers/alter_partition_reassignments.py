@@ -122,6 +122,13 @@ def _plan(
 
     if len(nodes) != present and not request.allow_replication_factor_change:
         raise InvalidReplicationFactor(f"The replication factor is changed from {present} to {len(nodes)}")
+    if len(nodes) == 1 < present and context.is_gateway:
+        # The gateway shows one replica of each partition, so this client can't know that it would drop the others.
+        raise InvalidReplicaAssignment(
+            f"the gateway shows one replica, but {name}-{index} has {present}, and this plan would drop the others. "
+            "Connect to a node's own port, or use `walrusmq topics alter --replicas`"
+        )
+
     factor = partition.copies if len(nodes) == present else len(nodes)
     command = AssignPartition(topic_id=topic.id, partition=index, copies=factor, assigned=nodes, is_reassignment=True)
     return partial(_reassign, node, command)

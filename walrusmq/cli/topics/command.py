@@ -179,8 +179,8 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: Servers) ->
 
     async with Admin(bootstrap) as admin:
         found = [await existing(admin, name) for name in names]
-        described = [await _topic_details(admin, topic) for topic in found]
         replication = await find_replication(admin, found)
+        described = [await _topic_details(admin, topic, replication[topic.name]) for topic in found]
         records = [] if as_json else [await _records(admin, details) for details in described]
     if as_json:
         click.echo(json.dumps(described, indent=2))
@@ -218,7 +218,7 @@ async def delete_scratch(admin: Admin, name: str) -> None:
         tell(f"The topic {name} stays, since it can't be deleted here. Its records expire.", err=True)
 
 
-async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
+async def _topic_details(admin: Admin, topic: TopicDescription, replication: Replication) -> dict[str, Any]:
     led = [part.partition for part in topic.partitions if part.leader >= 0]  # only a leader can report offsets
     first = await admin.find_offsets(topic.name, "earliest", partitions=led)
     end = await admin.find_offsets(topic.name, "latest", partitions=led)
@@ -235,7 +235,7 @@ async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any
                 "first_offset": first_offset,
                 "end_offset": end_offset,
             }
-            for partition in topic.partitions
+            for partition in map(replication.on_real_nodes, topic.partitions)
             for first_offset, end_offset in [offsets.get(partition.partition, (None, None))]
         ],
         **await _settings(admin, topic.name),

@@ -13,7 +13,9 @@ from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
+    from walrusmq.client.admin.descriptions import PartitionDescription
     from walrusmq.client.offsets.gaps import Gaps
+    from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsResponsePartition
 
 AUTO: Final = "auto"
 MAX_REPLICAS = 32767
@@ -54,6 +56,17 @@ class Replication:
     lacking_segments: int = 0
     gaps: dict[int, Gaps] = field(default_factory=dict)
     """The skipped offsets of each partition, if they were asked for. They come with the same response."""
+    reported: dict[int, DescribeTopicPartitionsResponsePartition] = field(default_factory=dict)
+    """Each partition with its real nodes, even through a gateway. It is empty for other brokers."""
+
+    def on_real_nodes(self, partition: PartitionDescription) -> PartitionDescription:
+        """A partition from Metadata, without a gateway's pretence that one broker has it all."""
+        real = self.reported.get(partition.partition)
+        if real is None or len(partition.replicas) > 1:
+            return partition
+        return partition._replace(
+            leader=real.leader_id, replicas=tuple(real.replica_nodes), in_sync=tuple(real.isr_nodes)
+        )
 
     @property
     def is_auto(self) -> bool:
@@ -114,6 +127,7 @@ async def find_replication(
                     replication.count = len(partition.replica_nodes)
                     replication.requested = partition.copies
 
+                replication.reported[partition.partition_index] = partition
                 gaps = zip(partition.gap_firsts, partition.gap_ends, strict=False)
                 replication.gaps[partition.partition_index] = list(gaps)
 
