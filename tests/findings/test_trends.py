@@ -20,7 +20,7 @@ from walrusmq.broker.monitoring import unmoved_offsets
 from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_outlook
 from walrusmq.client import ConnectError
 from walrusmq.findings.applications import Lag, behind
-from walrusmq.findings.arrivals import SPANS_S
+from walrusmq.findings.arrivals import SPANS_S, Arrivals
 from walrusmq.findings.stuck_groups import Backlog, Suspect
 from walrusmq.findings.trends import Outlook, Trend, find_trend
 from walrusmq.protocol.messages.clients import UnmovedOffsets
@@ -195,11 +195,45 @@ async def test_a_record_from_the_future_makes_a_group_stuck_for_those_who_may_kn
         ([0] * 4, None),
         ([0] * len(SPANS_S), 0),
         ([0] + [5] * (len(SPANS_S) - 1), 5),
-        ([20] + [5] * (len(SPANS_S) - 1), None),
+        ([5 + 150 / span_s for span_s in SPANS_S], None),
     ],
 )
 def test_a_trend_needs_all_spans_to_agree_and_a_short_history_to_be_even(written_per_s, expected):
     assert find_trend(1, 10, written_per_s) == (None if expected is None else Trend(1, 10, expected))
+
+
+def heading_of(written_until, now_s, read_per_s):
+    """The heading from samples of a partition's end, which are taken every five seconds."""
+    times_s = [now_s, *range(now_s - now_s % STEP_S, now_s - 120, -STEP_S)]
+    rates = Arrivals((1000 * (now_s - time_s), written_until(time_s)) for time_s in times_s).rates()
+    trend = find_trend(1, read_per_s, rates)
+    return trend and trend.heading
+
+
+@pytest.mark.parametrize("period_s", [10, 20, 23, 30, 37, 40, 45, 60, 75])
+def test_regular_bursts_get_a_verdict_and_never_a_wrong_one(period_s):
+    def written_until(time_s):
+        return 100 * period_s * ((time_s + 2) // period_s)
+
+    for read_per_s, real in {
+        20: "falling_behind",
+        90: "falling_behind",
+        112: "catching_up",
+        400: "catching_up",
+    }.items():
+        headings = [heading_of(written_until, now_s, read_per_s) for now_s in range(1000, 1000 + 5 * period_s)]
+        assert set(headings) <= {real, None}
+        if period_s <= 45 and read_per_s in (20, 400):
+            assert headings.count(real) >= 0.9 * len(headings)
+
+
+@pytest.mark.parametrize(("before", "after", "outdated"), [(100, 0, "falling_behind"), (5, 100, "catching_up")])
+def test_fifteen_seconds_after_a_change_of_pace_the_old_verdict_is_gone(before, after, outdated):
+    def written_until(time_s):
+        return before * min(time_s, 1000) + after * max(time_s - 1000, 0)
+
+    assert heading_of(written_until, 1000, 20) == outdated
+    assert outdated not in [heading_of(written_until, now_s, 20) for now_s in range(1015, 1120)]
 
 
 def test_a_topic_without_a_trend_leaves_only_bad_news():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from itertools import pairwise
 from typing import NamedTuple
 
 from walrusmq.client.metadata import TopicPartition
@@ -59,18 +60,39 @@ class Trend(NamedTuple):
 
 
 def find_trend(records: int, read_per_s: float, written_per_s: Sequence[float]) -> Trend | None:
-    """The trend, if the arrivals in all spans agree on it. They don't after a change of pace, or between bursts.
+    """The trend, if the arrivals in all spans agree on it. They don't after a change of pace.
 
     ``written_per_s`` has a rate for each of `SPANS_S` that is known. If the longest aren't, a burst may lie just beyond
     the others, so only even arrivals count.
     """
     rates = sorted(written_per_s)
-    if len(rates) < MIN_SPANS or (len(rates) < len(SPANS_S) and rates[0] <= EVEN_SHARE * rates[-1]):
+    if len(rates) < MIN_SPANS or (len(rates) < len(SPANS_S) and not _are_even(rates)):
         return None
+
+    if len(rates) == len(SPANS_S):
+        rates = sorted(written_per_s[_find_rhythm(written_per_s) :])
 
     if Trend(records, read_per_s, rates[0]).heading is not Trend(records, read_per_s, rates[-1]).heading:
         return None
     return Trend(records, read_per_s, rates[len(rates) // 2])
+
+
+def _find_rhythm(written_per_s: Sequence[float]) -> int:
+    """The index of the shortest span in which about as many records arrive again and again, or else 0.
+
+    Shorter spans say nothing, since they may lie between two bursts.
+    """
+    counts = {span_s: span_s * per_s for span_s, per_s in zip(SPANS_S, written_per_s, strict=True)}
+    for index, span_s in enumerate(SPANS_S):
+        totals = [0.0, *(counts[end_s] for end_s in range(span_s, SPANS_S.stop, span_s))]
+        repeats = [later - earlier for earlier, later in pairwise(totals)]
+        if len(repeats) > 1 and _are_even(repeats):
+            return index
+    return 0
+
+
+def _are_even(arrivals: Sequence[float]) -> bool:
+    return min(arrivals) > EVEN_SHARE * max(arrivals)
 
 
 @dataclass(slots=True)
