@@ -72,6 +72,7 @@ def login_rules(settings: Settings) -> LoginRules:
         mechanisms=enabled or at_start,
         max_frame_bytes=max(LEAST_FRAME_BYTES, settings.sasl_server_max_receive_size),
         timeout_ms=settings.login_timeout_ms,
+        closes_late_logins=settings.is_stated("login.timeout.ms"),
         failure_delay_ms=settings.connection_failed_authentication_delay_ms,
         session_ms=settings.connections_max_reauth_ms,
         tokens=tokens if TOKEN_MECHANISM in at_start else None,

@@ -225,7 +225,8 @@ class Listener:
     def opened(self, connection: Connection) -> None:
         """Admit a new connection, or refuse it if its address has too many.
 
-        At the limit on all connections, an idle one is closed to make room. If none is idle, the new one is refused.
+        At any limit, a connection that is late with its login makes room. At the limit on all connections, an idle one
+        does too. If there is none, the new one is refused.
         """
         self.connections.add(connection)
         self._silent[connection] = None
@@ -240,8 +241,8 @@ class Listener:
         if self._rejects_all:
             connection.abort()
         elif self._by_address[connection.peer_host] > most:
-            reported = f"max.connections.per.ip is {most}"
-            self._reject(connection, "max.connections.per.ip", reported)
+            if not self._close_late_login(connection.peer_host):
+                self._reject(connection, "max.connections.per.ip", f"max.connections.per.ip is {most}")
         elif count > limits.connections:
             self._make_room(connection, "max.connections", f"max.connections is {limits.connections}")
         elif limits.connections_for_files is not None and count > limits.connections_for_files:
@@ -337,7 +338,10 @@ class Listener:
                 connection.abort()
 
     def _make_room(self, connection: Connection, reason: str, reported: str) -> None:
-        """Close an idle connection to make room for a new one, or the new one if none is idle."""
+        """Close a late login or an idle connection to make room for a new one, or else the new one."""
+        if self._close_late_login():
+            return
+
         idle = self._next_idle(connection)
         if idle is None:
             self._reject(connection, reason, reported)
@@ -350,6 +354,9 @@ class Listener:
             )
         self.connections.discard(idle)  # stop counting it now: more clients may connect before it closes
         idle.abort()
+
+    def _close_late_login(self, host: str | None = None) -> bool:
+        return self.logins is not None and self.logins.close_late(self.connections, host)
 
     def _next_idle(self, newcomer: Connection) -> Connection | None:
         """The oldest connection that has never sent a request, or else the one that has been idle the longest."""

@@ -47,6 +47,9 @@ MAX_REQUESTS_BEFORE_LOGIN = 8
 SMALL_FRAME_BYTES = MIN_BUFFER_BYTES - 4
 #: The longest session, even if its token is valid for longer. Clients overflow on very large lifetimes.
 MAX_SESSION_MS = 30 * 86_400_000
+#: How much longer a late login may take, since some clients advance one only while their program polls. Kafka closes
+#: an idle connection after this time, and has no other limit.
+MAX_LATE_MS = 600_000
 #: If the login timeout fires this late, the node is busy, and has delayed each step of the login as well.
 BUSY_LAG_S = 0.02
 #: The metrics label for all mechanisms that aren't enabled, and for clients that chose none.
@@ -79,6 +82,7 @@ class Login:
         "_checking",
         "_connection",
         "_has_advanced",
+        "_is_late",
         "_logins",
         "_mechanism",
         "_requests_left",
@@ -113,6 +117,7 @@ class Login:
         self._requests_left = MAX_REQUESTS_BEFORE_LOGIN
         #: Whether the login has taken a step since its timer was set.
         self._has_advanced = False
+        self._is_late = False
         self._timer: asyncio.TimerHandle | None = None
 
         connection.max_frame_bytes = min(connection.max_frame_bytes, logins.rules.max_frame_bytes, SMALL_FRAME_BYTES)
@@ -122,6 +127,11 @@ class Login:
         self.host = self._connection.peer_host
         self._set_timer(self._logins.rules.timeout_ms)
         self._logins.begin_waiting(self)
+
+    @property
+    def connection(self) -> Client:
+        """The connection that logs in."""
+        return self._connection
 
     @property
     def mechanisms(self) -> tuple[str, ...]:
@@ -235,7 +245,7 @@ class Login:
         self._timer = asyncio.get_running_loop().call_later(after_ms / 1000, self._time_is_up) if after_ms else None
 
     def _time_is_up(self) -> None:
-        """Close a connection that hasn't logged in in time, or mark its session as expired.
+        """Mark a login as late or end it, or mark the connection's session as expired.
 
         An expired connection stays open, since clients re-authenticate only before their next request.
         """
@@ -246,7 +256,17 @@ class Login:
         elif self._is_delayed_by_node():
             self._has_advanced = False
             self._set_timer(self._logins.rules.timeout_ms)
-        elif not connection.is_closing:
+        elif self._is_late or self._logins.rules.closes_late_logins:
+            self.time_out()
+        else:
+            self._is_late = True
+            self._logins.mark_late(self)
+            self._set_timer(MAX_LATE_MS)
+
+    def time_out(self) -> None:
+        """Close a connection that is late with its login."""
+        self._logins.end_waiting(self)
+        if not self._connection.is_closing:
             self._logins.metrics.count_refusal("login.timeout.ms")
             self.cut_off(f"it didn't log in within {self._logins.rules.timeout_ms} ms (login.timeout.ms)")
 

@@ -27,6 +27,8 @@ class LoginRules:
     mechanisms: tuple[str, ...]
     max_frame_bytes: int
     timeout_ms: int
+    closes_late_logins: bool
+    """Whether a login ends at ``timeout_ms`` even if nobody else needs its connection's place."""
     failure_delay_ms: int
     session_ms: int
     """The lifetime of a session. With 0 or less, a session ends only when its token expires."""

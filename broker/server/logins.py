@@ -17,7 +17,7 @@ import hmac
 import logging
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Container
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
@@ -41,8 +41,8 @@ logger = logging.getLogger("walrusmq.logins")
 
 T = TypeVar("T")
 
-#: The limit on connections that haven't logged in yet. Over this limit, the IP address with the most such
-#: connections loses its oldest one.
+#: The limit on connections that haven't logged in yet. Over this limit, a late one is closed. If none is late, the IP
+#: address with the most such connections loses its oldest one.
 MAX_WAITING = 1000
 #: The limit on passwords and tokens that wait to be checked. One address may use half, which is a few seconds of work.
 MAX_QUEUED = 1024
@@ -88,6 +88,9 @@ class LoginSession(Protocol):
     host: str
     grant: Grant | None
 
+    @property
+    def connection(self) -> object: ...
+    def time_out(self) -> None: ...
     def cut_off(self, why: str) -> None: ...
     def revoke(self, successor: Credential | None) -> None: ...
 
@@ -109,6 +112,8 @@ class Logins:
         self._keys: IssuerKeys | None = None
 
         self._waiting: dict[str, dict[LoginSession, None]] = {}
+        #: Those that have waited for longer than login.timeout.ms, oldest first.
+        self._late: dict[LoginSession, None] = {}
         self._waiting_counts: Counter[str] = Counter()
         self._waiting_total = 0
         self._sessions: dict[str, set[LoginSession]] = {}
@@ -325,15 +330,28 @@ class Logins:
         self._waiting.setdefault(session.host, {})[session] = None
         self._waiting_counts[session.host] += 1
         self._waiting_total += 1
-        if self._waiting_total > MAX_WAITING:
+        if self._waiting_total > MAX_WAITING and not self.close_late():
             ((host, _),) = self._waiting_counts.most_common(1)
             oldest = next(iter(self._waiting[host]))
             self.end_waiting(oldest)
             self.metrics.count_refusal("too_many_logins")
             oldest.cut_off(f"more than {MAX_WAITING} connections haven't logged in")
 
+    def mark_late(self, session: LoginSession) -> None:
+        """Let a login go on after its time, but only until another connection needs its place."""
+        self._late[session] = None
+
+    def close_late(self, among: Container[object] | None = None, host: str | None = None) -> bool:
+        """Close the oldest late login of these connections and this host. Returns whether there was one."""
+        for session in self._late:
+            if (among is None or session.connection in among) and host in (None, session.host):
+                session.time_out()
+                return True
+        return False
+
     def end_waiting(self, session: LoginSession) -> None:
         """Stop counting a connection, because it has logged in or closed."""
+        self._late.pop(session, None)
         waiting = self._waiting.get(session.host, {})
         if session in waiting:
             del waiting[session]

@@ -83,7 +83,13 @@ class Port:
         """Start to accept connections. ``refused`` gets the address and the reason if a TLS handshake fails."""
         assert self._sockets, "bind() must be called first"
         if self._credentials is not None:
-            from walrusmq.runtime.tls.handshakes import MAX_HANDSHAKES, MAX_PENDING, Plaintext, TlsAcceptor
+            from walrusmq.runtime.tls.handshakes import (
+                CLIENT_HANDSHAKE_TIMEOUT_S,
+                MAX_HANDSHAKES,
+                MAX_PENDING,
+                Plaintext,
+                TlsAcceptor,
+            )
 
             plaintext = Plaintext(f"it doesn't speak TLS, but {self.name} does: use security.protocol={self.protocol}")
             most = MAX_PENDING if max_files is None else max(ACCEPTS_PER_ITERATION, max_files // FILES_PER_HANDSHAKE)
@@ -95,6 +101,7 @@ class Port:
                 schedule=schedule,
                 max_handshakes=min(most, MAX_HANDSHAKES),
                 max_pending=min(most, MAX_PENDING),
+                timeout_s=CLIENT_HANDSHAKE_TIMEOUT_S,
             )
             new_connection = self._tls.connection
 

@@ -65,7 +65,12 @@ class LoginSettings:
         "How long the response to a failed authentication is delayed. After many failures, all logins from that "
         "address take ten times as long.",
     )
-    login_timeout_ms: int = ours(Integer(1), 5000, "How long a new connection has to log in.")
+    login_timeout_ms: int = ours(
+        Integer(1),
+        5000,
+        "How long a new connection has to log in. If you don't set this, a slower one gets ten more minutes, "
+        "for as long as no other connection needs its place.",
+    )
     sasl_server_max_receive_size: int = kafkas(
         Integer(-MAX_INT32),
         65_536,

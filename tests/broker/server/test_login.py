@@ -14,11 +14,13 @@ from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce,
 from support.nodes.logins import ADA, PASSWORD, PASSWORD_MECHANISMS, log_in, login_settings, node_with_logins
 from support.waiting import until
 
+from walrusmq.broker.assembly import logins as assembled_logins
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.node import Node
 from walrusmq.broker.server import logins
 from walrusmq.broker.server.login import BEFORE_LOGIN, MAX_REQUESTS_BEFORE_LOGIN
-from walrusmq.broker.settings import SettingError
+from walrusmq.broker.server.login_rules import LoginRules
+from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.client import Admin
 from walrusmq.client.network.login import Login
 from walrusmq.protocol.errors import ErrorCode, SaslAuthenticationFailed
@@ -286,6 +288,60 @@ async def test_connections_that_never_log_in_make_room_for_those_that_do(node, m
         assert await is_served(inside)
     for wire in silent:
         wire.writer.close()
+
+
+@pytest.fixture
+def late_at_once(monkeypatch):
+    """Nodes behave as without ``login.timeout.ms``, but a login is late after 10 ms."""
+    monkeypatch.setattr(
+        "walrusmq.broker.server.login_rules.LoginRules",
+        lambda **rules: LoginRules(**rules | {"timeout_ms": 10, "closes_late_logins": False}),
+    )
+
+
+async def late_wire(node):
+    late = node.services.logins._late
+    before = len(late)
+    wire = await Wire.to(node)
+    await wire.ask(ApiVersionsRequest(), 0)
+    await until(lambda: len(late) > before)
+    return wire
+
+
+def test_only_a_given_timeout_closes_a_late_login_in_any_case():
+    assert not assembled_logins.login_rules(Settings()).closes_late_logins
+    assert assembled_logins.login_rules(Settings(login_timeout_ms=4000)).closes_late_logins
+
+
+@pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
+async def test_a_client_that_pauses_during_its_login_gets_in(tmp_path, late_at_once, mechanism):
+    async with node_with_logins(tmp_path) as node, await late_wire(node) as wire:
+        assert (await log_in(wire, mechanism))[-1].error_code == 0
+        assert await is_served(wire)
+        assert not node.services.logins._late
+
+
+async def test_a_late_login_ends_in_the_end(tmp_path, late_at_once, monkeypatch):
+    monkeypatch.setattr("walrusmq.broker.server.login.MAX_LATE_MS", 10)
+    async with node_with_logins(tmp_path) as node, await Wire.to(node) as wire:
+        assert await wire.is_closed_by_peer()
+        assert node.metrics.connections_refused == {"login.timeout.ms": 1}
+
+
+@pytest.mark.parametrize("limit", ["max_connections", "max_connections_per_ip", "MAX_WAITING"])
+async def test_a_late_login_takes_nobodys_place(tmp_path, late_at_once, monkeypatch, limit):
+    given = {limit: 3} if limit.islower() else {}
+    monkeypatch.setattr(logins, "MAX_WAITING", 1000 if given else 2)
+    async with node_with_logins(tmp_path, **given) as node, await Wire.to(node) as idle:
+        await log_in(idle)
+
+        async with await late_wire(node) as oldest, await late_wire(node) as other, await Wire.to(node) as newcomer:
+            assert (await log_in(newcomer))[-1].error_code == 0
+            assert await oldest.is_closed_by_peer()
+            assert (await log_in(other))[-1].error_code == 0
+
+        assert await is_served(idle)
+        assert node.metrics.connections_refused == {"login.timeout.ms": 1}
 
 
 async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(tmp_path, caplog, monkeypatch):

@@ -6,8 +6,9 @@ import ssl
 
 import pytest
 import uvloop
+from cryptography.x509 import ExtendedKeyUsageOID
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.nodes.tls import issue, tls_wire, trusting
+from support.nodes.tls import issue, restrict_ca, tls_wire, trusting
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
@@ -27,6 +28,10 @@ def made(tmp_path_factory):
 
 def node_with_tls(folder, made, **given):
     return running_node(folder / "data", fsync="never", listeners="SSL://127.0.0.1:0", **made.settings() | given)
+
+
+def acceptor_of(node):
+    return next(port._tls for port in node.listener.ports if port.name == "SSL")
 
 
 async def principal(node, context):
@@ -106,7 +111,7 @@ async def test_handshakes_are_limited_in_time_and_number_and_end_with_the_node(t
     monkeypatch.setattr(handshakes, "SLOW_HANDSHAKE_S", 0)
     async with node_with_tls(tmp_path, made) as node:
         with monkeypatch.context() as patch:
-            patch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 0.05)
+            patch.setattr(acceptor_of(node), "_timeout_s", 0.05)
             async with Wire(*await asyncio.open_connection(*node.addresses["SSL"])) as slow:
                 slow.writer.write(b"\x16\x03\x01")
                 assert await slow.is_closed_by_peer()
@@ -117,6 +122,37 @@ async def test_handshakes_are_limited_in_time_and_number_and_end_with_the_node(t
     for wire in silent:
         async with wire, asyncio.timeout(handshakes.HANDSHAKE_TIMEOUT_S / 2):
             assert await wire.is_closed_by_peer()
+
+
+async def test_a_client_may_pause_before_its_handshake_until_another_needs_its_place(tmp_path, made, monkeypatch):
+    monkeypatch.setattr(handshakes, "MAX_HANDSHAKES", 2)
+    monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(handshakes, "SLOW_HANDSHAKE_S", PATIENCE_S)
+    async with node_with_tls(tmp_path, made) as node:
+        acceptor = acceptor_of(node)
+        first, second = [Wire(*await asyncio.open_connection(*node.addresses["SSL"])) for _ in range(2)]
+        await until(lambda: sum(acceptor._used_s(each) > 0.05 for each in acceptor._handshakes) == 2)
+
+        async with first, second:
+            assert await principal(node, trusting(made)) == "User:ANONYMOUS"
+            assert await first.is_closed_by_peer()
+
+            await second.writer.start_tls(trusting(made), server_hostname="localhost")
+            assert (await second.ask(HELLO, 3)).error_code == 0
+
+
+@pytest.mark.parametrize("marked", ["client", "ca"])
+async def test_a_refusal_for_a_key_usage_names_that_cause(tmp_path, made, caplog, marked):
+    for_servers = ExtendedKeyUsageOID.SERVER_AUTH
+    ca = restrict_ca(made, tmp_path / "ca.pem", for_servers) if marked == "ca" else made.ca
+    pair = issue(made, "bob", usage=for_servers if marked == "client" else ExtendedKeyUsageOID.CLIENT_AUTH)
+    given = made.settings() | {"ssl_ca_location": str(ca), "ssl_client_auth": "required"}
+
+    async with node_with_tls(tmp_path, made, **given) as node:
+        assert await principal(node, trusting(made, pair)) is None
+
+    assert "the key usage of that certificate, and of each CA above it, must allow clientAuth" in caplog.text
+    assert ("That of the CA 'CN=" in caplog.text) == (marked == "ca")
 
 
 async def test_a_crowd_gets_in_although_its_handshakes_take_longer_than_the_timeout(tmp_path, made, monkeypatch):

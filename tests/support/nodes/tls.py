@@ -15,7 +15,7 @@ from walrusmq.certificates import KeyPair
 PEM = serialization.Encoding.PEM
 
 
-def issue(made, stem, *, subject="CN=odd", days=(-1, 1), password=None):
+def issue(made, stem, *, subject="CN=odd", days=(-1, 1), password=None, usage=None):
     """A certificate of the same CA for localhost, valid between these days from now."""
     ca = x509.load_pem_x509_certificate(made.ca.read_bytes())
     ca_key = serialization.load_pem_private_key(made.ca.with_suffix(".key").read_bytes(), None)
@@ -24,11 +24,27 @@ def issue(made, stem, *, subject="CN=odd", days=(-1, 1), password=None):
     builder = x509.CertificateBuilder(ca.subject, name, key.public_key(), x509.random_serial_number(), start, end)
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), False)
     builder = builder.add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(ca.public_key()), False)
+    if usage is not None:
+        builder = builder.add_extension(x509.ExtendedKeyUsage([usage]), False)
     pair = KeyPair(made.ca.with_name(f"{stem}.pem"), made.ca.with_name(f"{stem}.key"))
     pair.certificate.write_bytes(builder.sign(ca_key, hashes.SHA256()).public_bytes(PEM))
     lock = serialization.BestAvailableEncryption(password) if password else serialization.NoEncryption()
     pair.key.write_bytes(key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, lock))
     return pair
+
+
+def restrict_ca(made, path, usage):
+    """Write the same CA again, with an extended key usage."""
+    ca = x509.load_pem_x509_certificate(made.ca.read_bytes())
+    key = serialization.load_pem_private_key(made.ca.with_suffix(".key").read_bytes(), None)
+    builder = x509.CertificateBuilder(
+        ca.issuer, ca.subject, key.public_key(), ca.serial_number, ca.not_valid_before_utc, ca.not_valid_after_utc
+    )
+    for extension in ca.extensions:
+        builder = builder.add_extension(extension.value, extension.critical)
+    builder = builder.add_extension(x509.ExtendedKeyUsage([usage]), False)
+    path.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(PEM))
+    return path
 
 
 def trusting(made, pair=None, version=None):

@@ -37,6 +37,7 @@ from walrusmq.runtime.network.dialing import dial, first_to_connect, most_tellin
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.network.sockets import keep_alive
 from walrusmq.runtime.system import system
+from walrusmq.runtime.tls.certificate import WRONG_PURPOSE
 from walrusmq.runtime.work.tasks import start_task
 
 R = TypeVar("R")
@@ -651,6 +652,8 @@ def _explain_system_error(error: OSError, address: str, ssl_context: ssl.SSLCont
             advice = "connect with a name that the certificate has, or add this name to it"
         elif error.verify_code in WRONG_TIME:
             advice = "renew it, or check this machine's clock"
+        elif error.verify_code == WRONG_PURPOSE:
+            advice = "the key usage of that certificate, and of each CA above it, must allow serverAuth"
         message = f"the broker's certificate isn't trusted: {error.verify_message.rstrip('.')}; {advice}"
         return ConnectError(ConnectError.TLS, address, message)
 

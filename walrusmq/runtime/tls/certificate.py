@@ -7,6 +7,9 @@ import re
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+#: OpenSSL's code for a wrong key usage. It doesn't say which certificate of the chain has that.
+WRONG_PURPOSE = 26
+
 #: The attributes that RFC 2253 has names for. Java writes all others as numbers, with their values in hexadecimal.
 _KEYWORDS = {
     "2.5.4.3": "CN",
@@ -27,6 +30,8 @@ _UTC_TIME = 0x17
 _DNS_NAME = 0x82
 _IP_ADDRESS = 0x87
 _ALTERNATIVE_NAMES = "2.5.29.17"
+_EXTENDED_KEY_USAGE = "2.5.29.37"
+_CLIENT_AUTH = "1.3.6.1.5.5.7.3.2"
 #: Java escapes these with a backslash: the listed characters anywhere, and blanks at either end.
 _SPECIAL = re.compile(r'[,=+<>#;"\\]')
 _BLANKS = " \r"
@@ -70,20 +75,32 @@ def public_key(der: bytes) -> bytes:
 def host_names(der: bytes) -> list[str]:
     """The names and IP addresses that a certificate is for. Raises ValueError."""
     try:
-        lists = [_elements(field.content)[0] for field in _fields(der) if field.tag == _EXTENSIONS]
-        extensions = [_elements(extension.content) for found in lists for extension in _elements(found.content)]
-        values = [parts[-1].content for parts in extensions if _dotted(parts[0].content) == _ALTERNATIVE_NAMES]
-
         names = []
-        for value in values:
-            for name in _elements(_elements(value)[0].content):
-                if name.tag == _DNS_NAME:
-                    names.append(name.content.decode("ascii"))
-                elif name.tag == _IP_ADDRESS:
-                    names.append(str(ipaddress.ip_address(name.content)))
+        for name in _extension_items(der, _ALTERNATIVE_NAMES):
+            if name.tag == _DNS_NAME:
+                names.append(name.content.decode("ascii"))
+            elif name.tag == _IP_ADDRESS:
+                names.append(str(ipaddress.ip_address(name.content)))
         return names
     except (IndexError, ValueError):
         raise ValueError("its host names can't be read") from None
+
+
+def excludes_clients(der: bytes) -> bool:
+    """Whether a certificate is known to have an extended key usage without clientAuth."""
+    try:
+        usages = [_dotted(usage.content) for usage in _extension_items(der, _EXTENDED_KEY_USAGE)]
+    except (IndexError, ValueError):
+        return False  # whether such a certificate can be used is for OpenSSL to say
+    return bool(usages) and _CLIENT_AUTH not in usages
+
+
+def _extension_items(der: bytes, number: str) -> list[_Element]:
+    """The items of an extension whose value is a list. Empty if the certificate doesn't have it."""
+    lists = [_elements(field.content)[0] for field in _fields(der) if field.tag == _EXTENSIONS]
+    extensions = [_elements(extension.content) for found in lists for extension in _elements(found.content)]
+    values = [parts[-1].content for parts in extensions if _dotted(parts[0].content) == number]
+    return [item for value in values for item in _elements(_elements(value)[0].content)]
 
 
 def _fields(der: bytes) -> list[_Element]:

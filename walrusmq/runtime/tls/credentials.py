@@ -19,7 +19,7 @@ from typing import NamedTuple
 from walrusmq._extras import the_extra
 from walrusmq.runtime.disk import shared_files
 from walrusmq.runtime.text.shell_commands import backticked, quote
-from walrusmq.runtime.tls.certificate import Certificate, read_certificate
+from walrusmq.runtime.tls.certificate import Certificate, excludes_clients, read_certificate
 
 #: The size limit for a PEM file. A bundle of all public CAs is a fifth of this size.
 MAX_FILE_BYTES = 1 << 20
@@ -96,6 +96,8 @@ class Loaded(NamedTuple):
     contents: _Contents
     has_own_ca: bool
     """Whether the trusted CAs include an issuer of the node's certificate."""
+    ca_without_clients: str | None
+    """The subject of a trusted CA whose key usage excludes clients. OpenSSL refuses them, though Java doesn't."""
 
 
 class Credentials:
@@ -142,7 +144,7 @@ def load(options: TlsOptions) -> Loaded:
     if options.is_for_nodes and (why := own_refusal(accepting, dialing)):
         raise BadCredentials(
             f"other nodes would refuse {options.certificate}: {why}. It must allow both serverAuth and clientAuth, and "
-            f"come from a CA in {options.ca} (setting {CA})"
+            f"come from a CA in {options.ca} (setting {CA}) whose own key usage excludes neither"
         )
 
     if fingerprint(options) != _fingerprint(contents):  # OpenSSL has read the files a second time
@@ -150,7 +152,20 @@ def load(options: TlsOptions) -> Loaded:
 
     issuer_names = {link.issuer for link in chain.values()}
     has_own_ca = any(authority.subject in issuer_names for authority in trusted.values())
-    return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents), has_own_ca)
+    return Loaded(
+        accepting=accepting,
+        dialing=dialing,
+        own_certificate=own,
+        expiries_s=expiries_s,
+        fingerprint=_fingerprint(contents),
+        contents=_Contents(contents),
+        has_own_ca=has_own_ca,
+        ca_without_clients=_ca_without_clients(trusted),
+    )
+
+
+def _ca_without_clients(trusted: dict[bytes, Certificate]) -> str | None:
+    return next((authority.subject for der, authority in trusted.items() if excludes_clients(der)), None)
 
 
 def check_authorities(path: str, password: str | None) -> None:
@@ -179,7 +194,13 @@ def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
     accepting, dialing = _contexts(options, trusted, loaded.own_certificate, identity)
 
     contents = _Contents({**loaded.contents, CA: content})
-    return loaded._replace(accepting=accepting, dialing=dialing, fingerprint=_fingerprint(contents), contents=contents)
+    return loaded._replace(
+        accepting=accepting,
+        dialing=dialing,
+        fingerprint=_fingerprint(contents),
+        contents=contents,
+        ca_without_clients=_ca_without_clients(trusted),
+    )
 
 
 def _contexts(

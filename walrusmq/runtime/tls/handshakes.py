@@ -15,12 +15,15 @@ from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.network.sockets import has_hung_up
 from walrusmq.runtime.timing.clock import perf_counter
-from walrusmq.runtime.tls.certificate import public_key, read_certificate
+from walrusmq.runtime.tls.certificate import WRONG_PURPOSE, public_key, read_certificate
 from walrusmq.runtime.tls.connection import RECEIVE_BYTES, NotTls, TlsConnection
 from walrusmq.runtime.tls.credentials import Credentials
 
 #: The peer's time for a whole handshake. The time in this node's queues doesn't count.
 HANDSHAKE_TIMEOUT_S = 5.0
+#: The same for Kafka's clients, some of which advance a handshake only while their program polls. After
+#: `HANDSHAKE_TIMEOUT_S`, such a handshake is the first to go if the port needs room.
+CLIENT_HANDSHAKE_TIMEOUT_S = 600.0
 #: The most handshakes in progress on one port. Each takes a file descriptor and about 50 KB.
 MAX_HANDSHAKES = 1024
 #: At that limit, only a handshake this old is evicted for a new one. Evicting younger ones could starve them all.
@@ -41,7 +44,8 @@ _REASONS = {
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
     "TLSV1_ALERT_UNKNOWN_CA": "it doesn't trust this node's certificate: give it the CA that has signed that",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that this node's certificate has expired",
-    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "this node's certificate must allow both serverAuth and clientAuth",
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "this node's certificate must allow both serverAuth and clientAuth, "
+    "and the key usage of its CA may exclude neither",
     **dict.fromkeys(
         ("SSLV3_ALERT_BAD_CERTIFICATE", "SSLV3_ALERT_CERTIFICATE_UNKNOWN"),
         "it refuses this node's certificate: it may lack the CA, or use a host name that the certificate doesn't have",
@@ -51,8 +55,12 @@ _REASONS = {
 }
 
 
-def in_words(error: Exception) -> str:
-    """Why a connection has failed. "It" is the peer."""
+def in_words(error: Exception, usage: str = "serverAuth", suspected_ca: str | None = None) -> str:
+    """Why a connection has failed. "It" is the peer, whose certificate needs the extended key ``usage``."""
+    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == WRONG_PURPOSE:
+        rule = f"the key usage of that certificate, and of each CA above it, must allow {usage}"
+        suspect = "" if suspected_ca is None else f". That of the CA {suspected_ca!r} in ssl.ca.location doesn't"
+        return f"its certificate isn't accepted: {error.verify_message}: {rule}{suspect}"
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate isn't accepted: {error.verify_message} (it is checked against ssl.ca.location)"
     reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
@@ -133,10 +141,12 @@ class TlsAcceptor:
         schedule: Callable[[Callable[[], None]], None] | None = None,
         max_handshakes: int = MAX_HANDSHAKES,
         max_pending: int = 0,
+        timeout_s: float | None = None,
     ) -> None:
         """``refused`` gets the peer's address and the reason. ``schedule`` spreads handshakes over time.
 
         ``max_pending`` also counts the handshakes that wait to begin. It is at least ``max_handshakes``.
+        ``timeout_s`` replaces `HANDSHAKE_TIMEOUT_S`.
         """
         self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
         self._credentials = credentials
@@ -146,6 +156,7 @@ class TlsAcceptor:
         self._loop = asyncio.get_running_loop()
         self._schedule = schedule or self._loop.call_soon
         self._max_handshakes = max_handshakes
+        self._timeout_s = timeout_s or HANDSHAKE_TIMEOUT_S
 
         self._handshakes: dict[TlsConnection, _Handshake] = {}
         self._max_pending = max(max_pending, max_handshakes)
@@ -172,7 +183,7 @@ class TlsAcceptor:
 
         host, port, *_ = connection.get_extra_info("peername") or ("?", 0)
         self._handshakes[connection] = _Handshake(
-            host=host, peer=address_text(host, port), since_s=self._loop.time(), left_s=HANDSHAKE_TIMEOUT_S
+            host=host, peer=address_text(host, port), since_s=self._loop.time(), left_s=self._timeout_s
         )
         self._in_progress.add(host, connection)
         self._wait_for_peer(connection)
@@ -180,31 +191,41 @@ class TlsAcceptor:
 
     def _wait_for_peer(self, connection: TlsConnection) -> None:
         handshake = self._handshakes[connection]
-        too_slow = f"there was no TLS handshake within {HANDSHAKE_TIMEOUT_S:g} s"
+        too_slow = f"there was no TLS handshake within {self._timeout_s:g} s"
         handshake.since_s = self._loop.time()
         handshake.timer = self._loop.call_later(handshake.left_s, self._end, connection, too_slow)
 
     def _keep_limits(self) -> None:
-        """Over a limit, drop a slow peer of the busiest host, or else its newest connection."""
         has_too_many_begun = self._in_progress.count > self._max_handshakes
         if not has_too_many_begun and len(self._handshakes) <= self._max_pending:
             return
 
-        busiest = self._in_progress.of_busiest_host()
-        dropped = next(iter(busiest))
-        if not self._is_slow(self._handshakes[dropped]):
-            if not has_too_many_begun:
-                busiest = max(busiest, self._waiting.of_busiest_host(), key=len)
-            dropped = next(reversed(busiest))
-
         limit = self._max_handshakes if has_too_many_begun else self._max_pending
+        dropped = self._next_to_drop(may_be_waiting=not has_too_many_begun)
         self._end(dropped, f"more than {limit} TLS handshakes are in progress")
 
-    def _is_slow(self, handshake: _Handshake) -> bool:
-        used_s = HANDSHAKE_TIMEOUT_S - handshake.left_s
+    def _next_to_drop(self, *, may_be_waiting: bool) -> TlsConnection:
+        """The oldest peer if it is late. Else a slow peer of the busiest host, or else its newest connection."""
+        oldest = next(iter(self._handshakes))
+        if self._used_s(oldest) >= HANDSHAKE_TIMEOUT_S:
+            return oldest
+
+        busiest = self._in_progress.of_busiest_host()
+        oldest = next(iter(busiest))
+        if self._used_s(oldest) >= SLOW_HANDSHAKE_S:
+            return oldest
+
+        if may_be_waiting:
+            busiest = max(busiest, self._waiting.of_busiest_host(), key=len)
+        return next(reversed(busiest))
+
+    def _used_s(self, connection: TlsConnection) -> float:
+        """How long the peer has taken for its turns so far."""
+        handshake = self._handshakes[connection]
+        used_s = self._timeout_s - handshake.left_s
         if handshake.step is None:
             used_s += self._loop.time() - handshake.since_s
-        return used_s >= SLOW_HANDSHAKE_S
+        return used_s
 
     def schedule(self, connection: TlsConnection, step: Callable[[], None]) -> None:
         handshake = self._handshakes.get(connection)
@@ -286,7 +307,8 @@ class TlsAcceptor:
         return self._new_protocol()
 
     def failed(self, connection: TlsConnection, error: OSError) -> bytes:
-        why = self._plaintext.advice if isinstance(error, NotTls) else in_words(error)
+        suspected_ca = self._credentials.loaded.ca_without_clients
+        why = self._plaintext.advice if isinstance(error, NotTls) else in_words(error, "clientAuth", suspected_ca)
         if why is not None and connection in self._handshakes:
             self._refused(self._handshakes[connection].peer, why)
         return self._plaintext.answer if isinstance(error, NotTls) else b""
