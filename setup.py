@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import warnings
 from pathlib import Path
 
 from setuptools import find_packages, setup
@@ -20,7 +21,10 @@ class EditableWithLinks(editable_wheel):
             self._link(Path("walrusmq", name))
         self._link(SEARCH_FOLDER / "walrusmq")
 
-        super().run()
+        with warnings.catch_warnings():
+            # It says that a folder named walrusmq in the working directory wins. In the clone, that is the package.
+            warnings.filterwarnings("ignore", message="Editable installation")
+            super().run()
 
     def _link(self, link: Path) -> None:
         """Link to the top-level folder of the same name."""

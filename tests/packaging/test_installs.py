@@ -112,6 +112,17 @@ def test_the_readme_starts_a_broker_and_installs_only_once(clone: Path, tmp_path
     check_works(clone / ".venv" / "bin", tmp_path / "work")
 
 
+@pytest.mark.parametrize("hook", ["build_wheel", "build_editable"])
+def test_an_install_has_no_warning_for_pip_to_print(source: Path, tmp_path: Path, hook: str) -> None:
+    clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
+    program = f"import sys, setuptools.build_meta as backend; sys.stderr = sys.stdout; backend.{hook}('..')"
+
+    said = run(sys.executable, "-c", program, cwd=clone)
+
+    assert list(tmp_path.glob("*.whl"))
+    assert re.findall(r"(?:Warning|InformationOnly): .*", said) == []
+
+
 def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source: Path, tmp_path: Path) -> None:
     clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
     (clone / ".venv").mkdir()
