@@ -4,7 +4,14 @@ unset PYTHONDONTWRITEBYTECODE
 
 # The command in the README's first screen.
 test_command=$(grep -m 1 -x './run-tests' README.md) || { echo "README.md has no test command" >&2; exit 1; }
-python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Python 3.11 or later is needed" >&2; exit 1; }
+
+# The tests run on the system's own Python, as most users' nodes do. On Debian 12, that is 3.11.2.
+is_new_enough() {
+  "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+}
+system_python=/usr/bin/python3
+is_new_enough "$system_python" || system_python=python3
+is_new_enough "$system_python" || { echo "Python 3.11 or later is needed" >&2; exit 1; }
 
 # The tools, and the files of most tests, are kept in memory if there is room. Syncing and deleting so many files can stall a shared
 # disk for minutes. The nodes in containers, on Kubernetes and on imitated systems use the real disk.
@@ -15,7 +22,7 @@ else
 fi
 tools=$scratch/tools
 mkdir "$tools"
-export WALRUSMQ_WINE=$tools/wine NODE_PATH=$tools/grafana/node_modules PATH=$tools/kubernetes/bin:$tools/python/bin:$PATH:$tools/seaweedfs/bin
+export WALRUSMQ_WINE=$tools/wine NODE_PATH=$tools/grafana/node_modules PATH=$tools/kubernetes/bin:$tools/python/bin:$PATH:$tools/seaweedfs/bin:$tools/actionlint/bin
 # After a failure, the background steps run to their end, so that each removes what it has started.
 trap 'wait; .ci/docker stop >/dev/null 2>&1 || true; rm -rf "$scratch"' EXIT
 
@@ -71,6 +78,7 @@ preinstall() {
 install_programs_and_docker() {
   local missing=() program
   for program in kcat prometheus strace chromium zsh; do command -v "$program" >/dev/null || missing+=("$program"); done
+  command -v nginx >/dev/null || missing+=(nginx-light)
   command -v kubectl >/dev/null || missing+=(kubernetes-client)
   command -v systemd-analyze >/dev/null || missing+=(systemd)
   command -v gcc >/dev/null || missing+=(gcc libc6-dev)
@@ -91,9 +99,9 @@ install_programs_and_docker() {
 }
 
 install_test_environment() {
-  # conda-forge builds Python with profile-guided optimization, and pyenv doesn't. An existing .venv is kept.
-  if [ ! -e .venv ] && from_conda "$PWD/.venv/cpython" python=3.11; then
-    .venv/cpython/bin/python -m venv .venv
+  # An existing .venv is kept.
+  if [ ! -e .venv ]; then
+    "$system_python" -m venv .venv
     .venv/bin/python -m pip install -q uv
     preinstall .venv --extra test -c tests/constraints.txt
   fi
@@ -111,6 +119,7 @@ install_python() {
 # A test skips itself if its program is missing.
 install_conda_programs() {
   command -v weed >/dev/null || from_conda "$tools/seaweedfs" seaweedfs || true
+  command -v actionlint >/dev/null || from_conda "$tools/actionlint" actionlint || true
   # tests/client/consumer/test_loop_exits.py runs on each Python that we claim.
   local version
   for version in $(sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml); do install_python "$version"; done
@@ -126,4 +135,4 @@ test_on_kubernetes() {
   return "$status"
 }
 
-python3 -c 'import ensurepip' 2>/dev/null || from_debian python3-venv python3-pip
+"$system_python" -c 'import ensurepip' 2>/dev/null || from_debian python3-venv python3-pip

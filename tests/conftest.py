@@ -60,7 +60,7 @@ MAX_WORKERS = 12
 
 def leaves_out(config: pytest.Config, mark: str) -> bool:
     """Whether ``-m`` is sure to leave out every test with this mark."""
-    marks = config.getoption("markexpr")
+    marks = re.sub(r"\([^()]*\)", "group", config.getoption("markexpr"))
     return f"not {mark}" in marks.split(" and ") and " or " not in marks
 
 

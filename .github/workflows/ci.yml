@@ -4,13 +4,38 @@ on: [push, pull_request]
 permissions:
   contents: read
 jobs:
-  test:
+  linux:
+    name: ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # The part `kubernetes` skips itself here, because these runners lack cgroup v1.
+        part: [lint, packages, kubernetes, containers, laptops, slow, simulation, newest, oldest]
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the upgrade tests build earlier releases
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo -E env "PATH=$PATH" .ci/run ${{ matrix.part }}
+
+  readme:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:12
+      options: --init
+    timeout-minutes: 60
+    steps:
+      - run: apt-get update && apt-get install -y ca-certificates git python3
+      - uses: actions/checkout@v6
+      - run: .ci/run readme
+
+  other-systems:
     strategy:
       fail-fast: false
       matrix:
         include:
-          - system: ubuntu-latest
-            command: sudo -E env "PATH=$PATH" .ci/run
           - { system: macos-latest, command: "./run-tests -m 'not slow and not soak and not containers'" }
           - system: windows-latest
             command: >-
@@ -22,11 +47,9 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # the upgrade tests build earlier releases
+          fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
-        if: runner.os == 'Linux'
       - run: ${{ matrix.command }}
         shell: bash
