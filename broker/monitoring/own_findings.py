@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 MAX_STALE_PARTITIONS = 5
 MAX_REFUSED_CLIENTS = 5
+SAMPLE_SECRETS = ("the same long secret on all nodes", "change this before others can reach it")
+"""The values of ``cluster.secret`` in the manual and in ``deploy/compose.yaml``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,6 +77,16 @@ def unfinished_changes(node: Subject) -> Iterator[Finding]:
                 f"node {node.node_id} still accepts {accepted}",
                 f"once all nodes have changed over, remove {name}, and restart them one at a time",
             )
+
+
+def sample_secret(node: Subject) -> Iterator[Finding]:
+    """Report a cluster secret that anybody can look up. It names no node, so that all nodes make one finding."""
+    secret = node.services.settings.cluster_secret
+    if secret is not None and secret.text.strip("\"' ") in SAMPLE_SECRETS:
+        yield warning(
+            "cluster.secret is the sample from the manual or the Compose file, so anybody knows it",
+            "make one with `openssl rand -hex 32`, and change over as docs/guides/logins.md describes",
+        )
 
 
 def clock_jump(node: Subject) -> Iterator[Finding]:
@@ -152,6 +164,7 @@ CHECKS: tuple[Callable[[Subject], Iterator[Finding]], ...] = (
     certificates,
     missing_ca,
     unfinished_changes,
+    sample_secret,
     clock_jump,
     held_back_level,
     differing_settings,
