@@ -20,7 +20,7 @@ from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.monitoring.share_metrics import ShareMetrics
 from walrusmq.broker.on_demand import OnDemand
 from walrusmq.broker.overview import PATHS
-from walrusmq.broker.security.host_guard import refuse_foreign_name
+from walrusmq.broker.security.host_guard import admit, public_names
 from walrusmq.broker.server.http import MAX_LOGGING_IN, HttpRequest, HttpResponse, HttpServer
 from walrusmq.metrics import LoopLag
 from walrusmq.metrics.catalogue import (
@@ -142,10 +142,11 @@ class Monitoring:
             guard = PageGuard(settings, self._lifecycle, services.logins, self._encryption.user_of)
             pages |= {path: partial(guard.answer, pages[path]) for path in pages.keys() - OPEN_PATHS}
         rules = None if services.logins is None else services.logins.rules
+        host_guard = partial(admit, services.image, public_names(settings))
         self._http = HttpServer(
             (address.host, address.port),
             pages,
-            partial(refuse_foreign_name, self._services.image),
+            host_guard,
             credentials=self._encryption.http,
             max_token_bytes=rules.max_frame_bytes if rules is not None and rules.tokens is not None else 0,
             max_logging_in=min(MAX_LOGGING_IN, settings.max_open_files // FILES_PER_LOGIN),
@@ -154,7 +155,7 @@ class Monitoring:
             await self._http.start()
         if settings.health_listen is not None:
             probes = {path: pages[path] for path in OPEN_PATHS}
-            self._health = HttpServer(settings.health_listen, probes, partial(refuse_foreign_name, services.image))
+            self._health = HttpServer(settings.health_listen, probes, host_guard)
             with naming_setting("health.listen", settings.health_listen):
                 await self._health.start()
 

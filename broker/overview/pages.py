@@ -25,6 +25,7 @@ from walrusmq.broker.record_browser.record_query import BadQuery, RecordQuery, m
 from walrusmq.broker.record_browser.viewers_client import CLIENT_ID, Viewer, ViewersThread
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.broker.security.host_guard import is_own_name
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin.admin import Admin
@@ -70,6 +71,8 @@ SECURITY_HEADERS = {
     "Referrer-Policy": "no-referrer",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
+STREAM_HEADERS = SECURITY_HEADERS | {"X-Accel-Buffering": "no"}
+"""Without that header, nginx holds events back until its buffer is full."""
 DOCTOR_EXTRA_TIMEOUT_MS = 2_000
 """``doctor`` asks only once, so it waits this much longer than a page for a busy node."""
 MAX_MEMBERS = 1_000
@@ -168,7 +171,7 @@ class OverviewPages:
             return _build_refusal(
                 503, f"{MAX_VIEWERS} pages are already open. Close one, or open the page of another node."
             )
-        return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._events(request, access))
+        return HttpResponse(200, b"", "text/event-stream", STREAM_HEADERS, self._events(request, access))
 
     async def _events(self, request: HttpRequest, access: Access) -> AsyncGenerator[bytes, None]:
         """Viewers with the same permissions share a picture. Those on other machines get other commands."""
@@ -198,7 +201,8 @@ class OverviewPages:
         return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
-        if not (self._node.settings.has_logins or request.certificate or may_read(request)):
+        is_local = may_read(request) and is_own_name(request.host, self._image)  # a proxy needn't add a header
+        if not (self._node.settings.has_logins or request.certificate or is_local):
             return _build_refusal(403, "Records are only shown to a browser on the node's own machine.")
 
         given = parameters(request.query)

@@ -120,7 +120,7 @@ class BadHttpRequest(PicklableError):
 
 Page = Callable[[HttpRequest], Awaitable[HttpResponse]]
 Guard = Callable[[HttpRequest], HttpResponse | None]
-"""Sees each request before any page does, and returns a response to refuse it."""
+"""Sees each request before any page does, and returns a response to refuse it. It may change the path."""
 
 
 def pop_request(received: bytearray, max_bytes: int = MAX_HEAD_BYTES) -> HttpRequest | None:

@@ -38,6 +38,8 @@ from walrusmq.broker.settings.value_types import (
     ListenersText,
     NamedAddress,
     PathText,
+    PublicName,
+    PublicNamesText,
     SecretText,
     Text,
 )
@@ -145,6 +147,12 @@ class AddressSettings:
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9094),
         "The address of the overview page, /metrics, /healthz and /readyz. The default port is the listen port plus 2.",
+    )
+    http_public_names: tuple[PublicName, ...] | None = ours(
+        PublicNamesText(),
+        None,
+        "The names under which a proxy or an Ingress serves the overview page, such as kafka.example.com or "
+        "ops.example.com/kafka. Unset: browsers must use an IP address, localhost or an advertised name.",
     )
     health_listen: Address | None = ours(
         AddressText(bare_port_host=LOOPBACK),

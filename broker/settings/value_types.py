@@ -321,6 +321,36 @@ class AddressesText:
         return ",".join(str(address) for address in value)
 
 
+class PublicName(NamedTuple):
+    """An entry of ``http.public.names``."""
+
+    host: str
+    """In lower case, without a final dot."""
+    path: str = ""
+    """Empty, or with a slash at its start and none at its end."""
+
+
+class PublicNamesText:
+    """One or more of ``HOST`` or ``HOST/PATH``, separated by commas."""
+
+    config_type = ConfigType.LIST
+    allowed = "HOST or HOST/PATH, without https:// or a port, or several of these separated by commas"
+
+    def parse(self, text: str) -> tuple[PublicName, ...]:
+        return tuple(self._parse_one(entry.strip()) for entry in text.split(","))
+
+    @staticmethod
+    def _parse_one(text: str) -> PublicName:
+        host, *folders = text.removesuffix("/").split("/")
+        if not all(re.fullmatch(r"[A-Za-z0-9_~-][A-Za-z0-9._~-]*", part) for part in (host, *folders)):
+            raise ValueError(text)
+        return PublicName(host.lower().removesuffix("."), "".join(f"/{folder}" for folder in folders))
+
+    def render(self, value: object) -> str:
+        assert isinstance(value, tuple)
+        return ",".join(host + path for host, path in value)
+
+
 class AddressLimits:
     """``ADDRESS:COUNT``, separated by commas.
 

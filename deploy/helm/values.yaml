@@ -72,6 +72,15 @@ externalAccess:
     annotations: {}
     loadBalancerSourceRanges: []
 
+# An Ingress for the overview page. It needs auth.enabled.
+ingress:
+  enabled: false
+  host: "" # required: the name that browsers use
+  path: / # or one such as /kafka. The Ingress needn't rewrite it
+  className: "" # empty: the default class
+  tlsSecret: "" # a Secret with a certificate for host. Empty: passwords travel in clear text, unless your controller adds TLS
+  annotations: {}
+
 metrics:
   # These two need the Prometheus Operator. The labels are those by which your Prometheus selects them.
   serviceMonitor: {enabled: false, interval: 15s, labels: {}}

@@ -26,6 +26,7 @@ EVERYTHING = IMAGE | {
     "schemaRegistry": ON,
     "objectStore": ON | {"url": "s3://records/shop", "endpoint": "http://127.0.0.1:8333", "existingSecret": "store"},
     "externalAccess": ON | {"host": "kafka.example"},
+    "ingress": ON | {"host": "ops.example", "path": "/kafka/", "className": "nginx", "tlsSecret": "ops"},
     "metrics": {"serviceMonitor": ON | {"labels": {"release": "prometheus"}}, "prometheusRule": ON, "dashboards": ON},
     "provisioning": {"topics": [{"name": "orders"}]},
     "config": {"log.retention.ms": 604_800_000, "auto.create.topics.enable": False, "authorizer": "standard"},
@@ -108,6 +109,24 @@ def test_acls_never_lock_out_the_user_of_the_hooks(config: dict[str, str], expec
     assert objects["ConfigMap", "walrusmq"]["data"]["WALRUS_SUPER_USERS"] == expected
 
 
+def test_the_pods_know_the_name_and_the_path_of_the_ingress(everything) -> None:
+    ingress = everything["Ingress", "walrusmq"]
+    (rule,) = ingress["spec"]["rules"]
+    assert (rule["host"], rule["http"]["paths"][0]["path"]) == ("ops.example", "/kafka")
+    assert list(ingress["metadata"]["annotations"].values()) == ["HTTPS"]
+    assert everything["ConfigMap", "walrusmq"]["data"]["WALRUS_HTTP_PUBLIC_NAMES"] == "ops.example/kafka"
+
+    plain = render(IMAGE | {"auth": ON, "ingress": ON | {"host": "a.example"}, "config": {"http.public.names": "b"}})
+    assert plain["Ingress", "walrusmq"]["spec"]["rules"][0]["http"]["paths"][0]["path"] == "/"
+    assert not plain["Ingress", "walrusmq"]["metadata"]["annotations"]
+    assert plain["ConfigMap", "walrusmq"]["data"]["WALRUS_HTTP_PUBLIC_NAMES"] == "b,a.example"
+
+
+@pytest.mark.parametrize("values", [{}, {"ingress": None}], ids=["default", "values of an older release"])
+def test_there_is_no_ingress_unless_it_is_asked_for(values: dict[str, Any]) -> None:
+    assert ("Ingress", "walrusmq") not in render(IMAGE | values)
+
+
 def test_an_optional_section_may_be_left_empty() -> None:
     objects = render(IMAGE | {"auth": ON} | dict.fromkeys(("config", "provisioning", "podLabels", "podAnnotations")))
     assert "checksum/settings" in objects["StatefulSet", "walrusmq"]["spec"]["template"]["metadata"]["annotations"]
@@ -169,6 +188,9 @@ def test_two_subcharts_get_valid_names_and_select_only_their_own_pods(name: str,
         ({"terminationGracePeriodSeconds": None}, "terminationGracePeriodSeconds"),
         ({"image": {"repository": "walrusmq", "tag": None}}, "tag"),
         ({"image": {"repository": "walrusmq", "tag": 1.0}}, "Put the tag in quotes"),
+        ({"ingress": ON | {"host": "ops.example"}}, "ingress.enabled needs auth.enabled"),
+        ({"ingress": ON, "auth": ON}, "needs ingress.host"),
+        ({"ingress": {"path": "/kafka(/.*)"}}, "ingress.path"),
         ({"objectStore": ON}, "needs objectStore.url"),
         ({"objectStore": ON | {"url": "s3://records", "account": "shopdata"}}, "only for az://"),
         ({"provisioning": {"topics": [{"name": "t", "replicationFactor": 4}]}}, "above replicaCount"),

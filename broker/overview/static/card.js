@@ -1,9 +1,9 @@
 // A topic's card: its numbers, a strip of segments for each partition, and the groups that read it.
 
-import { cluster, inFlight, isQueue } from "/cluster.js"
-import { fill, make, plural, short, size, spark } from "/elements.js"
-import { groupLink, topicLink } from "/routes.js"
-import { Strip } from "/strip.js"
+import { cluster, inFlight, isQueue } from "./cluster.js"
+import { fill, make, plural, short, size, spark } from "./elements.js"
+import { groupLink, topicLink } from "./routes.js"
+import { Strip } from "./strip.js"
 
 const READERS_SHOWN = 5
 

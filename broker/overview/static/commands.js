@@ -1,7 +1,7 @@
 // Commands that the viewer can copy into a terminal. The node writes them: see page_commands.py.
 
-import { ask } from "/connection.js"
-import { copier, make, quiet } from "/elements.js"
+import { ask } from "./connection.js"
+import { copier, make, quiet } from "./elements.js"
 
 const RETRY_MS = 2000
 
@@ -15,7 +15,7 @@ export function command(what, line) {
 export function commandsAbout(subject) {
   const list = make("div")
   const load = async () => {
-    const { answer, refusal } = await ask("/commands", subject)
+    const { answer, refusal } = await ask("commands", subject)
     list.replaceChildren(...answer ? answer.map(({ what, line }) => command(what, line)) : [quiet(refusal)])
     if (!answer) setTimeout(() => list.isConnected && load(), RETRY_MS)
   }

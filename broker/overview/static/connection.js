@@ -1,7 +1,7 @@
-// What the page asks of its node. A page in the background has no connection.
+// What the page asks of its node. All URLs are relative, since a proxy may serve it under a path. A page in the background has no connection.
 
-import { remember, takeChange, takePicture } from "/cluster.js"
-import { showHealth, showOtherPages } from "/health.js"
+import { remember, takeChange, takePicture } from "./cluster.js"
+import { showHealth, showOtherPages } from "./health.js"
 
 const RETRY_MS = 2000
 const SILENCE_MS = 15_000  // a node sends something each second
@@ -23,7 +23,7 @@ function giveUp(why) {
 
 function connect() {
   disconnect()
-  source = new EventSource("/live")
+  source = new EventSource("live")
   const lost = () => {
     giveUp("This node doesn't answer.")
     showOtherPages()
@@ -54,8 +54,11 @@ export function watch(onChange) {
 export async function ask(path, parameters) {
   try {
     // fetch refuses a relative URL if the page was opened as user:password@host.
-    const response = await fetch(`${location.origin}${path}?${new URLSearchParams(parameters)}`)
-    return response.ok ? { answer: await response.json() } : { refusal: await response.text() }
+    const response = await fetch(new URL(`${path}?${new URLSearchParams(parameters)}`, location.origin + location.pathname))
+    if (response.ok) return { answer: await response.json() }
+
+    const isFromNode = response.headers.get("Content-Type")?.startsWith("text/plain")
+    return { refusal: isFromNode ? await response.text() : `A proxy answered with status ${response.status}.` }
   } catch {
     return { refusal: "This node doesn't answer." }
   }

@@ -1,12 +1,12 @@
 // One group: its members, its last rebalances, and the lag of each partition. For a queue, the backlog and the records in flight.
 
-import { cluster, inFlight, isQueue, lagAt, lagOf, totalLag } from "/cluster.js"
-import { commandsAbout } from "/commands.js"
-import { ask } from "/connection.js"
-import { duration, exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
-import { headingTag, LagChart } from "/groups.js"
-import { topicLink, url } from "/routes.js"
-import { bar, Table } from "/table.js"
+import { cluster, inFlight, isQueue, lagAt, lagOf, totalLag } from "./cluster.js"
+import { commandsAbout } from "./commands.js"
+import { ask } from "./connection.js"
+import { duration, exact, fill, isolated, make, plural, quiet, section } from "./elements.js"
+import { headingTag, LagChart } from "./groups.js"
+import { topicLink, url } from "./routes.js"
+import { bar, Table } from "./table.js"
 
 const DESCRIBE_MS = 3000  // how often the members are asked for their partitions
 
@@ -112,7 +112,7 @@ export class Group {
 
   async #describe() {
     this.askedMs = Infinity
-    const { answer = null, refusal } = await ask("/members", { group: this.name })
+    const { answer = null, refusal } = await ask("members", { group: this.name })
     Object.assign(this, { described: answer, refusal, askedMs: performance.now() })
     if (!this.isClosed) this.draw()
   }

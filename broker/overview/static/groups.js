@@ -1,10 +1,10 @@
 // All groups with their lag, and the transactions that hold readers back.
 
-import { cluster, inFlight, isQueue, lagOf, TINTS, topicsOf } from "/cluster.js"
-import { commandsAbout } from "/commands.js"
-import { Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "/elements.js"
-import { groupLink, topicLink, url } from "/routes.js"
-import { filterField, Table, takeFilter } from "/table.js"
+import { cluster, inFlight, isQueue, lagOf, TINTS, topicsOf } from "./cluster.js"
+import { commandsAbout } from "./commands.js"
+import { Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "./elements.js"
+import { groupLink, topicLink, url } from "./routes.js"
+import { filterField, Table, takeFilter } from "./table.js"
 
 const GROUPS_IN_BRIEF = 8
 const TOPICS_NAMED = 3

@@ -1,8 +1,8 @@
 // The top of every view: the cluster's health, and its totals.
 
-import { cluster, holdings, STORE, sum } from "/cluster.js"
-import { $, fill, make, plural, short, size } from "/elements.js"
-import { route } from "/routes.js"
+import { cluster, holdings, STORE, sum } from "./cluster.js"
+import { $, fill, make, plural, short, size } from "./elements.js"
+import { route } from "./routes.js"
 
 const CLASSES = { problem: "bad", warning: "warn" }
 

@@ -1,14 +1,14 @@
 // The first view: the segments of the busiest topics, a line for the next ones, and the groups and nodes.
 
-import { Card } from "/card.js"
-import { cluster } from "/cluster.js"
-import { command } from "/commands.js"
-import { arrange, exact, fill, make, section } from "/elements.js"
-import { GroupsInBrief } from "/groups.js"
-import { drawLegend, Nodes } from "/nodes.js"
-import { url } from "/routes.js"
-import { drawFacts, facts } from "/strip.js"
-import { allTopics, topicTable } from "/topics.js"
+import { Card } from "./card.js"
+import { cluster } from "./cluster.js"
+import { command } from "./commands.js"
+import { arrange, exact, fill, make, section } from "./elements.js"
+import { GroupsInBrief } from "./groups.js"
+import { drawLegend, Nodes } from "./nodes.js"
+import { url } from "./routes.js"
+import { drawFacts, facts } from "./strip.js"
+import { allTopics, topicTable } from "./topics.js"
 
 const FEW_TOPICS = 6        // these all get a card
 const MOST_CARDS = 4        // among more topics, for the busiest

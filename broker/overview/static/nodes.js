@@ -1,8 +1,8 @@
 // The nodes: their table, and the legend of their colours.
 
-import { cluster, holdings } from "/cluster.js"
-import { colour, exact, fill, make, section, size } from "/elements.js"
-import { Table } from "/table.js"
+import { cluster, holdings } from "./cluster.js"
+import { colour, exact, fill, make, section, size } from "./elements.js"
+import { Table } from "./table.js"
 
 /** While the pointer or the focus is on a node, only its segments stay lit. */
 export function drawLegend(place) {

@@ -6,17 +6,17 @@
 //
 // A view has an `element` and a `title`. Its `draw` runs each second, and its `show` gets the URL's parameters.
 
-import { cluster } from "/cluster.js"
-import { watch } from "/connection.js"
-import { $ } from "/elements.js"
-import { Group } from "/group.js"
-import { Groups } from "/groups.js"
-import { drawHealth } from "/health.js"
-import { Home } from "/home.js"
-import { Nodes } from "/nodes.js"
-import { route } from "/routes.js"
-import { Topic } from "/topic.js"
-import { Topics } from "/topics.js"
+import { cluster } from "./cluster.js"
+import { watch } from "./connection.js"
+import { $ } from "./elements.js"
+import { Group } from "./group.js"
+import { Groups } from "./groups.js"
+import { drawHealth } from "./health.js"
+import { Home } from "./home.js"
+import { Nodes } from "./nodes.js"
+import { route } from "./routes.js"
+import { Topic } from "./topic.js"
+import { Topics } from "./topics.js"
 
 const LISTS = new Map([["topics", Topics], ["groups", Groups], ["nodes", Nodes]])
 const SINGLES = new Map([["topics", Topic], ["groups", Group]])

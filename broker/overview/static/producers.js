@@ -1,8 +1,8 @@
 // The connections that have written to a topic.
 
-import { ask } from "/connection.js"
-import { duration, exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
-import { Table } from "/table.js"
+import { ask } from "./connection.js"
+import { duration, exact, fill, isolated, make, plural, quiet, section } from "./elements.js"
+import { Table } from "./table.js"
 
 const REFRESH_MS = 10_000
 
@@ -28,7 +28,7 @@ export class Producers {
 
   async #read() {
     this.askedMs = Infinity
-    const { answer, refusal } = await ask("/producers", { topic: this.topic })
+    const { answer, refusal } = await ask("producers", { topic: this.topic })
     const producers = answer?.producers ?? [], leftOut = (answer?.producerCount ?? 0) - producers.length
     this.askedMs = performance.now()
     fill(this.table.empty, refusal ?? answer.problem ?? "No producer is connected.")

@@ -1,7 +1,7 @@
 // The form above a topic's records. It only changes the URL: that says what is read.
 
-import { make } from "/elements.js"
-import { changed } from "/routes.js"
+import { make } from "./elements.js"
+import { changed } from "./routes.js"
 
 const MAX_PARTITIONS = 256  // that the node reads together
 const MAX_SEARCH_CHARACTERS = 200

@@ -1,9 +1,9 @@
 // The table of records. A row opens to show its whole record.
 
-import { ask } from "/connection.js"
-import { arrange, exact, make, plural, quiet } from "/elements.js"
-import { url } from "/routes.js"
-import { inFull, inLine, moment, ofHeader } from "/values.js"
+import { ask } from "./connection.js"
+import { arrange, exact, make, plural, quiet } from "./elements.js"
+import { url } from "./routes.js"
+import { inFull, inLine, moment, ofHeader } from "./values.js"
 
 const ZONE = new Intl.DateTimeFormat("en", { timeZoneName: "short" }).formatToParts().find(part => part.type === "timeZoneName").value
 const COLUMNS = [["offset", "offset"], ["part", "partition"], ["time", `time (${ZONE})`], ["key", "key"], ["value", "value"], ["headers", "headers"]]
@@ -35,7 +35,7 @@ class Row {
     if (!this.details) return
     cell.append(this.#described(this.record))
     if (!isCut(this.record)) return
-    const { answer, refusal } = await ask("/browse", { topic, partition, offset, whole: 1, decode: 1 }), whole = answer?.records.find(each => each.offset === offset)
+    const { answer, refusal } = await ask("browse", { topic, partition, offset, whole: 1, decode: 1 }), whole = answer?.records.find(each => each.offset === offset)
     if (whole) cell.replaceChildren(this.#described(whole))
     else cell.prepend(make("p", { className: "warn" }, `The rest can't be shown. ${refusal ?? answer.problems[0] ?? "The record has been deleted."}`))
   }

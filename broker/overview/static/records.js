@@ -1,13 +1,13 @@
 // A topic's records: page by page, searched, or followed. The node reads for a second at most, and says where to go on.
 
-import { cluster } from "/cluster.js"
-import { ask } from "/connection.js"
-import { exact, fill, make, plural, section } from "/elements.js"
-import { NOWHERE, RecordForm } from "/record_form.js"
-import { RecordRows } from "/record_rows.js"
-import { changed } from "/routes.js"
-import { bar } from "/table.js"
-import { moment } from "/values.js"
+import { cluster } from "./cluster.js"
+import { ask } from "./connection.js"
+import { exact, fill, make, plural, section } from "./elements.js"
+import { NOWHERE, RecordForm } from "./record_form.js"
+import { RecordRows } from "./record_rows.js"
+import { changed } from "./routes.js"
+import { bar } from "./table.js"
+import { moment } from "./values.js"
 
 const PAGE_RECORDS = 50
 const SEARCH_MS = 10_000  // then the viewer decides whether to go on
@@ -86,7 +86,7 @@ export class Records {
     do {
       this.#drawStatus()
       const { page, isBackward } = this, start = !page ? this.start : pick(page, isBackward ? "before" : "after")
-      const { answer, refusal } = await ask("/browse", { ...this.query, ...start, limit: PAGE_RECORDS - (page?.records.length ?? 0) })
+      const { answer, refusal } = await ask("browse", { ...this.query, ...start, limit: PAGE_RECORDS - (page?.records.length ?? 0) })
       if (reading !== this.reading) return false
       this.refusal = refusal
       if (!answer) break
@@ -100,7 +100,7 @@ export class Records {
   /** A search goes through all new records. Without one, the newest page is all that could be shown. */
   async #readNews() {
     const reading = this.reading = { isQuiet: true }, goesOn = this.query.find && this.page
-    const { answer, refusal } = await ask("/browse", { ...this.query, ...goesOn ? pick(this.page, "after") : {} })
+    const { answer, refusal } = await ask("browse", { ...this.query, ...goesOn ? pick(this.page, "after") : {} })
     if (reading !== this.reading) return
     this.refusal = refusal
     if (this.rows.hasOpenRow) this.seenEnds = null

@@ -1,6 +1,6 @@
 // The URL of each view, such as #/topics/orders?offset=5. It is in the fragment, so the node needs no route for it.
 
-import { isolated, make } from "/elements.js"
+import { isolated, make } from "./elements.js"
 
 function decoded(text) {
   try { return decodeURIComponent(text) } catch { return text }  // typed by hand, with a stray percent sign

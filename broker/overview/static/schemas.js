@@ -1,8 +1,8 @@
 // A topic's schemas: one version of each subject, with the lines that differ from the version before it.
 
-import { ask } from "/connection.js"
-import { copier, isolated, make, quiet, section } from "/elements.js"
-import { FORMATS, jsonTokens, visible } from "/values.js"
+import { ask } from "./connection.js"
+import { copier, isolated, make, quiet, section } from "./elements.js"
+import { FORMATS, jsonTokens, visible } from "./values.js"
 
 const REFRESH_MS = 10_000
 const LINE_TOKENS = 40             // an inner object or array of up to so many stays on one line
@@ -61,7 +61,7 @@ export class Schemas {
   draw() { if (performance.now() - this.askedMs > REFRESH_MS) this.#read() }
 
   async #read() {
-    const askedMs = this.askedMs = performance.now(), { answer } = await ask("/schemas", { topic: this.topic, ...this.wanted })
+    const askedMs = this.askedMs = performance.now(), { answer } = await ask("schemas", { topic: this.topic, ...this.wanted })
     const drawn = JSON.stringify(answer)
     if (askedMs !== this.askedMs || !answer || drawn === this.drawn) return  // the records show a refusal
     this.drawn = drawn

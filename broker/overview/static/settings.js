@@ -1,8 +1,8 @@
 // A topic's settings: those that were set for it, those that decide how long it keeps records, and on request the rest.
 
-import { ask } from "/connection.js"
-import { duration, fill, isolated, make, quiet, section, size } from "/elements.js"
-import { Table } from "/table.js"
+import { ask } from "./connection.js"
+import { duration, fill, isolated, make, quiet, section, size } from "./elements.js"
+import { Table } from "./table.js"
 
 const REFRESH_MS = 10_000
 const ALWAYS_SHOWN = new Set(["cleanup.policy", "retention.ms", "retention.bytes", "min.insync.replicas", "max.message.bytes"])
@@ -35,7 +35,7 @@ export class Settings {
 
   async #read() {
     this.askedMs = Infinity
-    const { answer, refusal } = await ask("/settings", { topic: this.topic })
+    const { answer, refusal } = await ask("settings", { topic: this.topic })
     this.askedMs = performance.now()
 
     this.settings = answer?.settings ?? []

@@ -1,7 +1,7 @@
 // One row of the segment map: a partition's segments, and the copies of each.
 
-import { cluster, holdings, isLive, openShortage, repairsOf, shortage, STORE, sum } from "/cluster.js"
-import { $, colour, fill, make, plural, short, size } from "/elements.js"
+import { cluster, holdings, isLive, openShortage, repairsOf, shortage, STORE, sum } from "./cluster.js"
+import { $, colour, fill, make, plural, short, size } from "./elements.js"
 
 /** The share of its block that a young topic's fullest segment gets, so that its groups' positions can be told apart. */
 const LEAST_FILL = .04

@@ -1,7 +1,7 @@
 // A table that is drawn again each second, without taking away the focus or a selection.
 
-import { arrange, exact, fill, make } from "/elements.js"
-import { changed } from "/routes.js"
+import { arrange, exact, fill, make } from "./elements.js"
+import { changed } from "./routes.js"
 
 const ROWS_SHOWN = 250  // until somebody asks for all
 

@@ -1,15 +1,15 @@
 // One topic: its segments, its settings, its records, its schemas, its producers, and commands for it.
 
-import { Card } from "/card.js"
-import { cluster } from "/cluster.js"
-import { commandsAbout } from "/commands.js"
-import { fill, make, plural, quiet, section } from "/elements.js"
-import { drawLegend } from "/nodes.js"
-import { Producers } from "/producers.js"
-import { Records } from "/records.js"
-import { Schemas } from "/schemas.js"
-import { Settings } from "/settings.js"
-import { drawFacts, facts } from "/strip.js"
+import { Card } from "./card.js"
+import { cluster } from "./cluster.js"
+import { commandsAbout } from "./commands.js"
+import { fill, make, plural, quiet, section } from "./elements.js"
+import { drawLegend } from "./nodes.js"
+import { Producers } from "./producers.js"
+import { Records } from "./records.js"
+import { Schemas } from "./schemas.js"
+import { Settings } from "./settings.js"
+import { drawFacts, facts } from "./strip.js"
 
 const PARTITIONS_SHOWN = 8
 

@@ -1,10 +1,10 @@
 // All topics, with one line for each.
 
-import { troubles } from "/card.js"
-import { cluster } from "/cluster.js"
-import { exact, fill, make, plural, quiet, section, short, size, spark } from "/elements.js"
-import { topicLink } from "/routes.js"
-import { filterField, Table, takeFilter } from "/table.js"
+import { troubles } from "./card.js"
+import { cluster } from "./cluster.js"
+import { exact, fill, make, plural, quiet, section, short, size, spark } from "./elements.js"
+import { topicLink } from "./routes.js"
+import { filterField, Table, takeFilter } from "./table.js"
 
 const orDash = (value, format) => value > 0 ? format(value) : quiet("–")
 

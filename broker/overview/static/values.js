@@ -1,7 +1,7 @@
 // How a record's bytes are shown: as text, as formatted JSON, or as binary. Each is `{ size, isCut }` with `text` or `hex`, or null.
 // One that names a schema also has `decoded`: `{ schema, type, text, isCut }`.
 
-import { copier, exact, make, quiet, size } from "/elements.js"
+import { copier, exact, make, quiet, size } from "./elements.js"
 
 const LINE_CHARACTERS = 240
 const LINE_BYTES = 24

@@ -3,6 +3,12 @@
 {{- if kindIs "float64" .Values.image.tag }}
 {{- fail "image.tag is a number, so Helm can't tell 1.0 from 1. Put the tag in quotes, or use --set-string." }}
 {{- end }}
+{{- if (.Values.ingress).enabled }}
+{{- if not .Values.auth.enabled }}
+{{- fail "ingress.enabled needs auth.enabled. Without logins, whoever reaches the Ingress would see your topics, groups and clients." }}
+{{- end }}
+{{- $_ := required "ingress.enabled needs ingress.host, the name that browsers use." .Values.ingress.host }}
+{{- end }}
 {{- $known := .Files.Lines "files/settings.txt" }}
 {{- $managed := list "data.dir" "log.dir" "log.dirs" "node.id" "broker.id" "join" "join.or.found" "cluster.secret" "previous.cluster.secret" "allow.plaintext.nodes" "listen" "advertised.listener" "internal.listen" "http.listen" "health.listen" "gateway.listen" "drain.on.stop.ms" }}
 {{- range $key, $_ := .Values.config }}

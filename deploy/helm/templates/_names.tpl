@@ -51,6 +51,11 @@ metadata:
 {{- with .Values.externalAccess }}{{ .host }}:{{ eq .service.type "NodePort" | ternary .service.nodePort .service.port }}{{ end }}
 {{- end }}
 
+{{/* Without a slash at its end, so it is empty for the root. */}}
+{{- define "walrusmq.ingressPath" -}}
+{{ .Values.ingress.path | default "" | trimSuffix "/" }}
+{{- end }}
+
 {{- define "walrusmq.clusterSecret" -}}
 {{ .Values.clusterSecret.existingSecret | default (include "walrusmq.fullname" .) }}
 {{- end }}

@@ -38,6 +38,10 @@
 {{- $_ := set $variables (regexReplaceAll "[.-]" $key "_" | upper | print "WALRUS_") (kindIs "string" $value | ternary $value (toJson $value)) }}
 {{- end }}
 {{- end }}
+{{- if (.Values.ingress).enabled }}
+{{- $names := list (get $variables "WALRUS_HTTP_PUBLIC_NAMES") (print .Values.ingress.host (include "walrusmq.ingressPath" .)) }}
+{{- $_ := set $variables "WALRUS_HTTP_PUBLIC_NAMES" (compact $names | join ",") }}
+{{- end }}
 {{- /* The hooks log in as the first user, so ACLs must not lock it out. */}}
 {{- if and .Values.auth.enabled (or $variables.WALRUS_AUTHORIZER $variables.WALRUS_AUTHORIZER_CLASS_NAME) }}
 {{- $users := append (get $variables "WALRUS_SUPER_USERS" | splitList ";") (print "User:" .Values.auth.username) }}

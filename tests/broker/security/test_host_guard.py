@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from support.nodes.embedded import running_node
+from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.live_events import get
 
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage
 from walrusmq.broker.security.host_guard import FOR_PROGRAMS, refuse_foreign_name
 from walrusmq.broker.server.http import parse_head
+from walrusmq.broker.settings import SettingError, Settings
 
 BROWSERS = ("User-Agent: Mozilla/5.0", "Sec-Fetch-Site: same-origin", "Accept-Language: *", "Referer: x", "Origin: x")
 PROGRAMS = ("User-Agent: Prometheus/3.0.0", "User-Agent: node\r\nAccept-Language: *\r\nSec-Fetch-Mode: cors")
@@ -50,3 +51,38 @@ def test_names_that_only_look_known_are_foreign(host):
 def test_the_host_of_a_url_counts_and_not_the_header():
     assert not is_served("localhost", "http://other.example/")
     assert is_served("other.example", "http://localhost/")
+
+
+async def test_a_proxys_names_are_known_from_the_settings_and_others_stay_refused(tmp_path):
+    names = {"http_public_names": "Kafka.example, ops.example/a/, ops.example/a/b", "gateway_listen": 0}
+    async with running_node(tmp_path, **names, gateway_advertised_listener="gateway.example:9095") as node:
+        for host, path in [
+            ("kafka.example.:443", "/"),
+            ("gateway.example", "/"),
+            ("ops.example", "/a/overview.js"),
+            ("ops.example", "/a/b/overview.js"),
+            ("ops.example", "/overview.js"),  # the proxy has taken the path off
+        ]:
+            assert (await get(node, path, host, f"{BROWSERS[0]}\r\n"))[0] == 200, (host, path)
+
+        assert "Location: /a/b/" in (await get(node, "/a/b", "ops.example"))[1]
+        assert (await get(node, "/a/", "kafka.example"))[0] == 404
+        for host in ("example", "a.kafka.example", "kafka.example.other"):
+            status, _, body = await get(node, "/", host)
+            assert status == 403
+            assert "http.public.names" in body
+
+
+async def test_without_logins_a_proxy_on_the_nodes_machine_gets_no_records(tmp_path):
+    async with running_node(tmp_path, http_public_names="kafka.example") as node:
+        async with await Wire.to(node) as wire:
+            await create_topic(wire, "orders")
+        for path in ("/records", "/browse", "/schemas"):
+            assert (await get(node, f"{path}?topic=orders", "kafka.example"))[0] == 403
+            assert (await get(node, f"{path}?topic=orders", "localhost"))[0] == 200
+
+
+@pytest.mark.parametrize("name", ["https://a.example", "a.example:443", "*.example", "a.example/../b", "/b", "a,,b"])
+def test_a_public_name_that_could_never_match_stops_the_start(name):
+    with pytest.raises(SettingError, match="HOST or HOST/PATH"):
+        Settings.load({"http.public.names": name}, environ={})

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 TIMEOUT_MS = 60_000
+#: The names in the manual's examples lead to this machine.
+ARGUMENTS = ["--disable-gpu", "--host-resolver-rules=MAP *.example.com 127.0.0.1"]
 
 
 @contextmanager
@@ -21,7 +23,7 @@ def browser_page(width: int = 1280, height: int = 900, **options: Any) -> Iterat
 
     with (
         sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu"]) as browser,
+        playwright.chromium.launch(executable_path=CHROMIUM, args=ARGUMENTS) as browser,
     ):
         page = browser.new_page(viewport={"width": width, "height": height}, **options)
         page.set_default_timeout(TIMEOUT_MS)

@@ -100,6 +100,14 @@ def running_prometheus(
         content["scrape_configs"].append(job)
     config.write_text(json.dumps(content))
 
+    with prometheus_with(config) as prometheus:
+        yield prometheus
+
+
+@contextmanager
+def prometheus_with(config: Path) -> Iterator[Prometheus]:
+    """Run a Prometheus with this configuration. Its data and its log go beside that file."""
+    folder = config.parent
     address = free_address()
     with (
         (folder / "log").open("wb") as log,
