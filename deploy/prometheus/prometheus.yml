@@ -11,7 +11,8 @@ scrape_configs:
   - job_name: walrusmq
     static_configs:
       - targets: ["127.0.0.1:9094"]
-  # Any node reports on the whole cluster, under kafka_exporter's names: list one.
+  # Any node reports on the whole cluster, under kafka_exporter's names: list one address.
+  # In a cluster, that is a proxy or a DNS name for all nodes, so that the lag alerts depend on none of them.
   - job_name: walrusmq-cluster
     metrics_path: /metrics/kafka
     static_configs:
