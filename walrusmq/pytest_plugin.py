@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from importlib.machinery import PathFinder
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -50,6 +50,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="HOST:PORT",
         help="run the tests that use the walrus fixture against this broker, which may be Apache Kafka",
     )
+    group.addoption(
+        "--walrus-broker-is-mine",
+        action="store_true",
+        help="with --walrus-bootstrap, delete every topic and group that appears during a test, whoever has created it",
+    )
     for name, (value, meaning) in OPTIONS.items():
         flag = f"--{name.replace('_', '-')}"
         if value is None:
@@ -83,6 +88,7 @@ def _apply_options(config: pytest.Config, flags: Namespace) -> None:
     if flags.help or flags.version:
         return
     options = {name: getattr(flags, name, None) or _ini_value(config, name) for name in OPTIONS}
+    options |= {name: getattr(flags, name, None) for name in ("walrus_bootstrap", "walrus_broker_is_mine")}
     if any(options.values()) or _ini_value(config, "walrus_defaults"):
         from walrusmq.testing.whole_run import apply_options
 
@@ -121,10 +127,10 @@ def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
         return
     if settings.keys() - {"strict"}:
         pytest.skip(f"needs a broker with settings of its own, not the one at {existing}")
-    from walrusmq.testing.existing import ExistingBroker
+    from walrusmq.testing.whole_run import existing_broker
 
-    with ExistingBroker(existing) as other:
-        yield cast("Broker", other)
+    with existing_broker(request.config, existing) as broker:
+        yield broker
 
 
 @pytest.fixture
@@ -188,6 +194,8 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if (progress := sys.modules.get("walrusmq.testing.crashes.progress")) is not None and progress.PASSES:
         report.walrus_crash_tests = list(progress.PASSES)  # xdist sends a report's attributes along
         progress.PASSES.clear()
+    if (spared := sys.modules.get("walrusmq.testing.spared")) is not None:
+        spared.add_spared(report)
 
     for fixture in ("walrus", "walrus_cluster", "walrus_session"):
         broker = getattr(item, "funcargs", {}).get(fixture)
@@ -213,6 +221,11 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         from walrusmq.testing.strict.report import write_summary
 
         write_summary(terminalreporter, reports)
+
+    if terminalreporter.config.getoption("--walrus-bootstrap"):
+        from walrusmq.testing.spared import write_spared
+
+        write_spared(terminalreporter, reports)
 
     lines = [
         f"{report.nodeid}: {text}"

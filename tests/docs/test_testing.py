@@ -50,7 +50,7 @@ def test_the_tests_on_the_page_pass(files: Path, flags: tuple[str, ...]) -> None
 def test_the_tests_on_the_page_pass_against_apache_kafka(files: Path, tmp_path: Path) -> None:
     """Those that break the broker, or set it up, are skipped."""
     with running_kafka(tmp_path) as address:
-        (command,) = snippets("docs/guides/green-tests.md")
+        command = snippets("docs/guides/green-tests.md")[0]
         told = Terminal(files).run(command.replace("localhost:9092", address))
     assert "7 passed, 9 skipped" in told, told
 

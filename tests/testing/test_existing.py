@@ -7,6 +7,8 @@ import asyncio
 import pytest
 from confluent_kafka import Consumer
 from support.nodes.moving_groups import move, moving_groups
+from support.processes.broker_process import free_port
+from support.processes.pytest_runs import pytest_report
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin, Producer
@@ -16,6 +18,7 @@ from walrusmq.client.admin import listings
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker
 from walrusmq.testing.existing import ExistingBroker
+from walrusmq.testing.spared import SPARED
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
@@ -49,6 +52,94 @@ def test_what_cannot_be_deleted_is_reported_and_tried_again(walrus: Broker, monk
     with ExistingBroker(walrus.bootstrap_servers) as existing:
         assert existing.summary() == "topics and records: first (0); groups: none"
     assert walrus.summary() == "topics and records: none; groups: none"
+
+
+def join(broker: Broker, group: str, topic: str, protocol: str = "classic") -> Consumer:
+    """A consumer that has read a record."""
+    config = {"group.id": group, "group.protocol": protocol, "auto.offset.reset": "earliest", "log_level": 0}
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap_servers, **config})
+    consumer.subscribe([topic])
+    assert not consumer.poll(PATIENCE_S).error()
+    return consumer
+
+
+@pytest.mark.medium
+def test_among_other_users_only_new_names_that_the_test_has_given_are_deleted(walrus: Broker) -> None:
+    walrus.send("earlier", b"42")
+    with ExistingBroker(walrus.bootstrap_servers, has_other_users=True) as existing:
+        for topic in ("read", "awaited", "taken", "billing"):
+            walrus.send(topic, b"42")
+        theirs, ours = join(walrus, "read", "earlier"), join(walrus, "billing", "earlier")
+        members = walrus.groups["read"].members
+
+        existing.send("earlier", b"43")
+        existing.send("sent", b"42")
+        existing.create_topic("created")
+        existing.records("read")
+        existing.wait_for_records("awaited")
+        existing.lag("billing")
+        with pytest.raises(BrokerError):
+            existing.create_topic("taken")
+        walrus.fail("JoinGroup", error="COORDINATOR_LOAD_IN_PROGRESS", times=None)
+
+    assert walrus.summary() == "topics and records: billing (1), earlier (2), taken (1); groups: read (Stable)"
+    assert walrus.groups["read"].members == members
+    assert {("topic", "billing"), ("topic", "taken"), ("group", "read")} == SPARED
+    SPARED.clear()
+    theirs.close()
+    ours.close()
+
+
+@pytest.mark.medium
+def test_a_reset_does_not_end_a_consumer_of_the_new_protocol(walrus: Broker) -> None:
+    walrus.send("orders", b"42")
+    with ExistingBroker(walrus.bootstrap_servers) as existing:
+        consumer = join(walrus, "billing", "orders", "consumer")
+        consumer.commit(asynchronous=False)
+        existing.reset()
+        assert consumer.poll(PATIENCE_S).value() == b"42"
+        consumer.close()
+    assert walrus.groups == {}
+
+
+SUITE = """
+from walrusmq.blocking import Admin
+
+def test_it(walrus):
+    walrus.send("orders", b"42")
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.create_topic("payroll")
+"""
+CONFTEST = """
+from walrusmq.blocking import Admin
+
+with Admin({address!r}) as admin:
+    if "of-the-suite" not in admin.list_topics():
+        admin.create_topic("of-the-suite")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("has_topic", "flags", "is_spared"),
+    [(False, [], False), (True, [], True), (True, ["-n", "1"], True), (True, ["--walrus-broker-is-mine"], False)],
+)
+def test_a_run_spares_and_reports_new_names_if_the_broker_had_topics(walrus, tmp_path, has_topic, flags, is_spared):
+    if has_topic:
+        walrus.create_topic("earlier")
+    (tmp_path / "conftest.py").write_text(CONFTEST.format(address=walrus.bootstrap_servers))
+
+    said = pytest_report(tmp_path, SUITE, "--walrus-bootstrap", walrus.bootstrap_servers, *flags)
+    assert "1 passed" in said
+    assert "orders" not in walrus.summary()
+    assert ("payroll" in walrus.summary()) == is_spared
+    assert ("topics: 'payroll'\n" in said) == ("--walrus-broker-is-mine" in said) == is_spared
+
+
+@pytest.mark.slow
+def test_a_broker_that_is_down_fails_only_the_tests_that_use_it(tmp_path):
+    said = pytest_report(tmp_path, f"{SUITE}\ndef test_other(): pass", "--walrus-bootstrap", f"127.0.0.1:{free_port()}")
+    assert "1 passed, 1 error" in said
 
 
 @pytest.mark.slow

@@ -10,7 +10,8 @@ the test's process, which doesn't import the broker. ``arguments`` checks what a
 they hold, and ``faults`` disturbs their requests. ``at_least_once`` and ``crashes`` check for lost records.
 ``strict`` imitates Kafka's delays and limits.
 
-``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol.
+``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol. ``spared``
+reports what stays there.
 ``container`` runs a node in Docker instead, and ``without_docker`` lets testcontainers' classes run without Docker.
 ``whole_run`` applies the options of pytest, and ``project`` keeps those that apply to every broker.
 """

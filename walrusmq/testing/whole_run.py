@@ -7,7 +7,7 @@ import errno
 import os
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -24,6 +24,10 @@ SERVED_PORT_VARIABLE = "_WALRUS_PYTEST_PORT"
 #: What only the arguments of a single broker can give.
 ONE_BROKERS = frozenset({"users", "tls", "acls", "strict", "nodes", "port", "ports", "listen", "data.dir"})
 
+#: How long a run's start waits for the broker of ``--walrus-bootstrap``, which a fixture may have yet to start.
+FIRST_LOOK_MS = 3000
+
+_HAS_OTHER_USERS = pytest.StashKey[bool]()
 _IS_APPLIED = pytest.StashKey[bool]()
 _PORTS = pytest.StashKey[tuple[int, int | None]]()
 _BROKER = pytest.StashKey[Broker]()
@@ -51,6 +55,9 @@ def apply_options(config: pytest.Config, options: Mapping[str, object], *, only_
     if registry_port is not None and port is None:
         raise pytest.UsageError("a schema registry on a fixed port needs --walrus-port, such as --walrus-port 9092")
 
+    if options["walrus_bootstrap"] and not (options["walrus_broker_is_mine"] or only_collects):
+        _look_for_other_users(config, str(options["walrus_bootstrap"]))
+
     if options["walrus_containers"]:
         _replace_docker(config, cleanup)
 
@@ -69,16 +76,40 @@ def apply_options(config: pytest.Config, options: Mapping[str, object], *, only_
 def session_broker(config: pytest.Config) -> Iterator[Broker]:
     """The broker of ``--walrus-bootstrap`` or ``--walrus-port``, or else a new one."""
     existing = config.getoption("--walrus-bootstrap")
-    if existing is None and _BROKER in config.stash:
+    if existing is not None:
+        with existing_broker(config, existing) as broker:
+            yield broker
+    elif _BROKER in config.stash:
         yield config.stash[_BROKER]
-    elif existing is None and _PORTS not in config.stash:
+    elif _PORTS not in config.stash:
         with Broker(**_settings(config)) as broker:
             yield broker
     else:
-        from walrusmq.testing.existing import ExistingBroker, SharedBroker
+        from walrusmq.testing.existing import SharedBroker
 
-        with ExistingBroker(existing) if existing else SharedBroker(*config.stash[_PORTS]) as other:
+        with SharedBroker(*config.stash[_PORTS]) as other:
             yield cast(Broker, other)
+
+
+@contextmanager
+def existing_broker(config: pytest.Config, address: str) -> Iterator[Broker]:
+    """The broker of ``--walrus-bootstrap``, for one fixture."""
+    from walrusmq.testing.existing import ExistingBroker, has_topics
+
+    if _HAS_OTHER_USERS not in config.stash:
+        config.stash[_HAS_OTHER_USERS] = not config.getoption("--walrus-broker-is-mine") and has_topics(address)
+
+    with ExistingBroker(address, has_other_users=config.stash[_HAS_OTHER_USERS]) as broker:
+        yield cast(Broker, broker)
+
+
+def _look_for_other_users(config: pytest.Config, address: str) -> None:
+    """Look before the suite can create topics. If that fails, the first fixture looks again, and reports its error."""
+    from walrusmq.client import ClientError
+    from walrusmq.testing.existing import has_topics
+
+    with suppress(ClientError, ValueError):
+        config.stash[_HAS_OTHER_USERS] = has_topics(address, request_timeout_ms=FIRST_LOOK_MS)
 
 
 def _is_the_program(config: pytest.Config) -> bool:

@@ -5,10 +5,11 @@ import sys
 
 import pytest
 from support.processes.pages import snippets
+from support.processes.pytest_runs import LIMIT_S
+from support.processes.pytest_runs import pytest_report as report
 
 pytestmark = pytest.mark.slow
 
-LIMIT_S = 120
 TESTS = """
 import pytest
 from walrusmq.blocking import Admin
@@ -42,14 +43,6 @@ def test_cluster(walrus_cluster): assert count(walrus_cluster) == 3
 @pytest.mark.walrus(num_partitions=2)
 def test_mark(walrus): assert count(walrus) == 2
 """
-
-
-def report(folder, tests, *flags, ini=""):
-    (folder / "test_it.py").write_text(tests)
-    (folder / "pytest.ini").write_text(f"[pytest]\n{ini}\n")
-    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-p", "no:asyncio", "-W", "error", *flags]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    return done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("flags", [(), ("-n", "2")])
