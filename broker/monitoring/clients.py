@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.monitoring.busy_clients import describe_load
 from walrusmq.broker.monitoring.load import LoadWatch
-from walrusmq.broker.monitoring.unmoved_offsets import find_read_rates, find_unmoved_offsets
+from walrusmq.broker.monitoring.unmoved_offsets import find_fully_spread, find_read_rates, find_unmoved_offsets
 from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.protocol.messages.clients import (
@@ -72,6 +72,7 @@ class Clients:
             report.unmoved_ms = UNMOVED_MS
             await run(find_unmoved_offsets(coordinator, self._node.image, access, report))
             await run(find_read_rates(coordinator, access, report, self._node.clock.now_ms()))
+            await run(find_fully_spread(coordinator, self._node.image, access, report))
         return DescribeClientsResponse(report=report)
 
     def _list(self, query: ClientQuery, access: Access, report: ClientReport) -> Steps[None]:

@@ -1,15 +1,17 @@
-"""Finds the offsets that this node's running groups haven't moved for a while, as evidence of stuck consumers."""
+"""Gathers evidence of stuck and slow consumers in this node's groups: unmoved offsets, rates and assignments."""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.groups.members import ClassicMember
+from walrusmq.broker.groups.members import ClassicMember, GroupState
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.member_data import try_decode_common_fields
 from walrusmq.protocol.messages.clients import (
     UNMOVED_MS,
     ClientReport,
+    FullySpreadTopic,
     PartitionOwner,
     ReadRate,
     UncommittedTopic,
@@ -30,6 +32,9 @@ if TYPE_CHECKING:
 MAX_UNMOVED_OFFSETS = 20_000
 #: The limit on the rates in a report. Further groups are only said to be behind.
 MAX_READ_RATES = 5_000
+#: The limits on the fully spread topics in a report, and on the idle members that are named for each.
+MAX_FULLY_SPREAD = 5_000
+MAX_IDLE_NAMED = 3
 #: A larger assignment would take too long to decode, so its member isn't named.
 MAX_ASSIGNMENT_BYTES = 65_536
 
@@ -86,6 +91,48 @@ def find_read_rates(coordinator: GroupCoordinator, access: Access, report: Clien
                 report.read_rates.append(ReadRate(group_id=group.group_id, topic=topic, offsets_per_s=per_s))
 
 
+def find_fully_spread(
+    coordinator: GroupCoordinator, image: ClusterImage, access: Access, report: ClientReport
+) -> Steps[None]:
+    """Add the topics in which more members wouldn't help their group to a report."""
+    for group in (yield from _running(coordinator, access, 0)):
+        partitions = {}
+        for name in group.subscribed_topics() or ():
+            yield
+            topic = image.topics_by_name.get(name)
+            if topic is not None and len(topic.partitions) <= len(group.members) and access.sees(name):
+                partitions[name] = len(topic.partitions)
+
+        if partitions and len(report.fully_spread) < MAX_FULLY_SPREAD:
+            report.fully_spread += yield from _fully_spread(group, partitions, image)
+
+
+def _fully_spread(group: Group, partitions: dict[str, int], image: ClusterImage) -> Steps[list[FullySpreadTopic]]:
+    """Judge by the assignments, since members may subscribe to different topics. A rebalance has none to trust."""
+    readers: Counter[str] = Counter()
+    shared_with_others: set[str] = set()
+    idle = []
+    for member in list(group.members.values()):
+        yield
+        if group.state.value != GroupState.STABLE.value:
+            return []
+
+        topics = [topic for topic, indexes in _find_assigned_partitions(member, image).items() if indexes]
+        readers.update(topics)
+        if len(topics) > 1:
+            shared_with_others.update(topics)
+        elif not topics:
+            idle.append(member)
+
+    # A new member could take over a reader's other topic, unless an idle one shows that the assignor doesn't do that.
+    named = [_as_owner(member, set()) for member in idle[:MAX_IDLE_NAMED]]
+    return [
+        FullySpreadTopic(group_id=group.group_id, topic=topic, partitions=count, idle_count=len(idle), idle=named)
+        for topic, count in partitions.items()
+        if readers[topic] == count and (idle or topic not in shared_with_others)
+    ]
+
+
 def _running(coordinator: GroupCoordinator, access: Access, min_ms: int) -> Steps[list[Group]]:
     """The consumer groups that have had members for at least this long."""
     groups = []
@@ -122,12 +169,16 @@ def _add_owners(
         for topic in assigned.keys() & unowned.keys():
             if indexes := assigned[topic] & unowned[topic]:
                 unowned[topic] -= indexes
-                host = member.client_host.removeprefix("/")
-                owner = PartitionOwner(client_id=shortened(member.client_id), host=host, indexes=sorted(indexes))
+                owner = _as_owner(member, indexes)
                 by_topic[topic].owners.append(owner)
                 if is_moving:
                     by_topic[topic].waiting += owner.indexes
         yield
+
+
+def _as_owner(member: ClassicMember | ConsumerMember, indexes: set[int]) -> PartitionOwner:
+    host = member.client_host.removeprefix("/")
+    return PartitionOwner(client_id=shortened(member.client_id), host=host, indexes=sorted(indexes))
 
 
 def _find_assigned_partitions(member: ClassicMember | ConsumerMember, image: ClusterImage) -> dict[str, set[int]]:

@@ -248,7 +248,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ if $value }}{{ humanizeDuration $value }}{{ else }}far{{ end }} behind in {{ $labels.topic }}."
-          description: "`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers."
+          description: "`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers, or partitions if each has a consumer already."
 
       - alert: WalrusGroupsWithoutMetrics
         expr: |

@@ -54,7 +54,7 @@ tests:
           - exp_labels: {severity: warning, consumergroup: search, topic: orders}
             exp_annotations:
               summary: "search is 10m 0s behind in orders."
-              description: "`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers."
+              description: "`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers, or partitions if each has a consumer already."
 
   # Abandoned groups may be left out of the metrics. Running ones may not.
   - interval: 30s

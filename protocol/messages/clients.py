@@ -140,6 +140,19 @@ class ReadRate:
 
 
 @struct
+class FullySpreadTopic:
+    """A topic in which each partition has a member of its own, so that more members wouldn't read it faster."""
+
+    group_id: str = field(String, "0+")
+    topic: str = field(String, "0+")
+    partitions: int = field(Int32, "0+")
+    idle_count: int = field(Int32, "0+")
+    """How many of the group's members have no partition at all."""
+    idle: list[PartitionOwner] = field(Array(PartitionOwner), "0+")
+    """The first of those."""
+
+
+@struct
 class RestingPartition:
     """A partition in which a record has waited at an unmoved offset."""
 
@@ -186,3 +199,4 @@ class ClientReport:
     read_rates: list[ReadRate] = field(Array(ReadRate), "0+", tag=2)
     unmoved_ms: int = field(Int64, "0+", tag=3, default=UNMOVED_MS)
     """How long ago ``unmoved_since_ms`` was, for a reader whose clock differs."""
+    fully_spread: list[FullySpreadTopic] = field(Array(FullySpreadTopic), "0+", tag=4)

@@ -11,7 +11,7 @@ from walrusmq.findings.finding import Finding, Remark, warning
 from walrusmq.findings.load import overloaded_nodes
 from walrusmq.findings.trends import Heading, Trend, read_rates
 from walrusmq.findings.wording import command, duration_text, roughly
-from walrusmq.protocol.messages.clients import ClientReport
+from walrusmq.protocol.messages.clients import ClientReport, FullySpreadTopic
 from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.runtime.text.plurals import counted, some_of
 
@@ -69,7 +69,7 @@ def about_applications(
     unexplained = [lag for lag in lags if lag.group not in explained]
 
     overloads = overloaded_nodes(reports)
-    lagging = groups_behind(unexplained, has_overload=bool(overloads))
+    lagging = groups_behind(unexplained, reports, has_overload=bool(overloads))
 
     return [
         *overloads,
@@ -142,12 +142,16 @@ def _skip_advice(group: str) -> str:
     return f"If it fails at one record, {command('groups skip', group)} shows the next records, and can skip one"
 
 
-def groups_behind(lags: Sequence[Lag], *, has_overload: bool) -> list[Finding]:
+def groups_behind(lags: Sequence[Lag], reports: Sequence[ClientReport], *, has_overload: bool) -> list[Finding]:
     """Report the groups that are furthest behind, beginning with those that have members."""
     late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S]
     late.sort(key=lambda lag: (not lag.members, -(lag.seconds or 0)))
 
-    findings = [_as_remark_if_routine(behind(lag, has_overload=has_overload), [lag]) for lag in late[:MAX_NAMED]]
+    spread = {(found.group_id, found.topic): found for report in reports for found in report.fully_spread}
+    findings = [
+        _as_remark_if_routine(behind(lag, spread.get((lag.group, lag.topic)), has_overload=has_overload), [lag])
+        for lag in late[:MAX_NAMED]
+    ]
     unnamed = {lag.group for lag in late} - {lag.group for lag in late[:MAX_NAMED]}
     rest = _rest(len(unnamed), "lagging group", LIST_GROUPS)
     return findings + [_as_remark_if_routine(finding, late[MAX_NAMED:]) for finding in rest]
@@ -159,7 +163,7 @@ def _as_remark_if_routine(finding: Finding, lags: Sequence[Lag]) -> Finding:
     return Remark(finding.verdict, finding.what, finding.advice)
 
 
-def behind(lag: Lag, *, has_overload: bool = False) -> Finding:
+def behind(lag: Lag, spread: FullySpreadTopic | None = None, *, has_overload: bool = False) -> Finding:
     """Say why a group is behind in a topic."""
     what = f"group {lag.group} is {roughly(lag.seconds or 0)} behind in {lag.topic}"
 
@@ -178,22 +182,37 @@ def behind(lag: Lag, *, has_overload: bool = False) -> Finding:
     if lag.waiting:
         names = some_of([f"{lag.topic}-{index}" for index in lag.waiting[:MAX_NAMED]], len(lag.waiting))
         what += f". Records wait in {names} while their consumer works on other partitions"
+    if spread is not None and spread.idle:
+        names = some_of([f"{member.client_id} at {member.host}" for member in spread.idle], spread.idle_count)
+        what += f". It has {counted(spread.idle_count, 'idle member')}, without a partition: {names}"
 
     if has_overload:
         return warning(what, "deal with the overloaded node first: records may already be old when they are stored")
 
-    return warning(what, _pace_advice(lag))
+    return warning(what, _pace_advice(lag, spread))
 
 
-def _pace_advice(lag: Lag) -> str:
+def _pace_advice(lag: Lag, spread: FullySpreadTopic | None) -> str:
     describe = command("groups describe", lag.group)
-    if lag.trend is None:
-        return f"{describe} shows whether its offsets move. If they do, it may need more consumers"
-    if lag.trend.heading is Heading.CATCHING_UP:
+    if lag.trend is not None and lag.trend.heading is Heading.CATCHING_UP:
         return f"let it work. {describe} shows its progress"
+    if lag.trend is None:
+        need = "it may need more consumers" if spread is None else _partitions_advice(spread)
+        return f"{describe} shows whether its offsets move. If they do, {need}"
     if lag.waiting:
         return f"read its log, in case it has paused those. If not, it may need more consumers: see {describe}"
+    if spread is not None:
+        return _partitions_advice(spread)
     return f"it may need more consumers, or faster ones. {describe} shows who reads each partition"
+
+
+def _partitions_advice(spread: FullySpreadTopic) -> str:
+    enough = max(2 * spread.partitions, spread.partitions + spread.idle_count)
+    alter = command("topics alter", spread.topic, "--partitions", str(enough))
+    return (
+        f"it needs faster consumers or more partitions: with {counted(spread.partitions, 'partition')}, another "
+        f"consumer would be idle. {alter} spreads only new records, and moves keys to other partitions"
+    )
 
 
 def groups_without_commits(reports: Sequence[ClientReport], lags: Sequence[Lag]) -> list[Finding]:

@@ -166,7 +166,7 @@ groups:
       severity: warning
     annotations:
       summary: '{{ $labels.consumergroup }} is {{ if $value }}{{ humanizeDuration $value }}{{ else }}far{{ end }} behind in {{ $labels.topic }}.'
-      description: '`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers.'
+      description: '`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers, or partitions if each has a consumer already.'
   - alert: WalrusGroupsWithoutMetrics
     expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusGroupsWithoutMetrics"}
     for: 5m

@@ -24,7 +24,7 @@ from walrusmq.cli.groups.lags import (
     offsets_of_groups,
     topics_of,
 )
-from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_outlook
+from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_idle_members, show_outlook
 from walrusmq.cli.groups.reset import offsets_of, reset
 from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
 from walrusmq.cli.groups.skip import skip
@@ -148,6 +148,9 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         rebalances = await admin.list_rebalances(name)
         outlook = await find_outlook(admin, name) if running and lag.total else Outlook()
 
+    # In a rebalance, and in a group that doesn't read topics, no partition is no sign of idleness.
+    idle = [member for member in group_members if not member.partitions] if readers and state == "Stable" else []
+
     listed = sorted({*offsets, *readers, *lag.lags})
     partitions = [
         {
@@ -170,6 +173,9 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         "protocol": group.protocol if group else None,
         "coordinator": group.coordinator if group else None,
         "members": len(group.members) if group else None,
+        "idle_members": [
+            {"member": member.member_id, "client": member.client_id, "host": member.host} for member in idle
+        ],
         "lag": lag.total,
         "lag_seconds": None if lag.total is None else oldest(ages, lag.counted),
         "unknown_partitions": lag.unknown_partitions,
@@ -194,6 +200,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         show_with_ages([column.upper() for column in columns], rows, list(map(ages.get, listed)), key_columns=2)
 
     explain_lag(name, lag, offsets)
+    show_idle_members(idle)
     show_outlook(name, outlook)
     show_rebalances(rebalances)
 

@@ -9,9 +9,13 @@ from walrusmq.cli.parsing.commands import listed, tell
 from walrusmq.client.errors import ClientError, ConnectError, check
 from walrusmq.findings import wording
 from walrusmq.findings.trends import Outlook
+from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from walrusmq.client import Admin
+    from walrusmq.client.admin.descriptions import MemberDescription
 
 
 async def find_outlook(admin: Admin, group: str) -> Outlook:
@@ -48,3 +52,11 @@ def show_outlook(group: str, outlook: Outlook) -> None:
     if outlook.stuck:
         advice = f"{wording.command('groups skip', group)} shows the next records"
         tell(f"Stuck for a minute or more: {listed(outlook.stuck)}. {advice}.", err=True)
+
+
+def show_idle_members(idle: Sequence[MemberDescription]) -> None:
+    """Name the members that the partitions' table lacks."""
+    if idle:
+        names = listed(f"{member.client_id} at {member.host.removeprefix('/')} ({member.member_id})" for member in idle)
+        tell(f"{counted(len(idle), 'idle member')}, without a partition: {names}.", err=True)
+        tell("Each partition has one reader, so only more partitions let more consumers work.", err=True)
