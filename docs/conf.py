@@ -7,7 +7,7 @@ from walrusmq import __version__
 
 project = html_title = "WalrusMQ"
 release = __version__
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "sphinx_copybutton"]
 default_role = "py:obj"
 highlight_language = "none"
 maximum_signature_line_length = 100
@@ -15,7 +15,17 @@ myst_heading_anchors = 4
 autodoc_default_options = {"members": True, "member-order": "bysource"}
 autodoc_mock_imports = ["docker", "testcontainers"]
 html_theme = "furo"
+html_theme_options = {
+    "light_css_variables": {"code-font-size": "12.5px"},
+    "top_of_page_buttons": [],
+}
 html_show_copyright = False
+html_static_path = ["static"]
+html_css_files = ["site.css"]
+
+# From a session with prompts, the button copies only the commands.
+copybutton_prompt_text = "$ "
+copybutton_line_continuation_character = "\\"
 
 
 def skip_plain_fields(app, what, name, member, skip, options):

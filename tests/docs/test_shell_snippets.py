@@ -213,3 +213,14 @@ def test_a_node_gets_logins_and_rules(terminal: Terminal) -> None:
     output = terminal.run("\n".join([export, add_user, *rules, for_prometheus]))
     assert "added alice" in output
     assert "User:prometheus" in output
+
+
+def test_the_start_page_sends_a_record_and_reads_it(terminal: Terminal, tmp_path: Path) -> None:
+    (install, serve), (program,) = commands(*snippets("docs/index.md")), snippets("docs/index.md", "python")
+    address = free_address()
+    (tmp_path / "example.py").write_text(program.replace("localhost:9092", address))
+
+    terminal.serve(f"{serve} --listen {address}")
+
+    assert install in snippets("docs/guides/install.md")[0].splitlines()
+    assert terminal.run("python example.py") == "hello, walrus\n"
