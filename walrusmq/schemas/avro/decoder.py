@@ -74,7 +74,8 @@ class Decoder:
             return self._record(type_, depth)
         if type_.members:
             return self._collection(type_, depth, self._read)
-        return self._presented(type_, self._simple(type_))
+        value = self._simple(type_)
+        return self._presented(type_, value) if type_.extras or self._as_json else value
 
     def _written_branch(self, union: Type) -> Type:
         return union.members[self._index(len(union.members), "union's branch")]

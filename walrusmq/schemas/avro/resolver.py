@@ -79,7 +79,7 @@ class Resolver(Decoder):
 
     def _takers(self, reader: Type, writer: Type) -> dict[str, Field]:
         """The reader's field for each name that the writer may use. A field's aliases count if its name is absent."""
-        renamed = {}
+        renamed: dict[str, Field] = {}
         for field in reader.fields.values():
             if field.aliases and field.name not in writer.fields:
                 self._defaults_budget.spend(len(field.aliases) // 8)
