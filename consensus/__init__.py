@@ -1,6 +1,6 @@
 """The metadata log: a durable log of commands with snapshots, replicated by Raft. Commands are opaque bytes here.
 
-The *group* is the set of nodes that replicate the log, and each of them is a *member*.
+The *Raft group* is the set of nodes that replicate the log. In this package, a member is one of those nodes.
 
 - ``metadata_log`` is the entry point. It drives the pure Raft core in ``raft``.
 - ``proposals`` and ``forwarding`` track commands until ``state_machine`` has applied them.

@@ -4,7 +4,7 @@ Once ``append`` returns, the entries are on stable storage. Opening the log eith
 block on the disk, and are made by one thread at a time.
 
 Synced entries are never overwritten. To replace them, the log starts a new file, which makes the old entries *void*:
-recovery ignores them. ``log_file`` has the rules, and explains the *mark* that records how far a file is synced.
+recovery ignores them. ``log_file`` has the rules, and explains how a file records its synced end.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from walrusmq.consensus.entry import ENTRY_HEADER_BYTES, Entry, Scan, encode_ent
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged
 from walrusmq.consensus.log_file import (
     ENTRIES_START,
-    MARK_POSITION,
+    SYNCED_END_POSITION,
     LogFileHeader,
     decode_header,
-    decode_mark,
+    decode_synced_end,
     encode_file,
-    encode_mark,
+    encode_synced_end,
     file_name,
     first_indexes,
 )
@@ -162,7 +162,7 @@ class DurableLog:
         self.written_bytes += len(data)
         self.last_index = entries[-1].index
         self.last_term = entries[-1].term
-        self._write_mark()
+        self._write_synced_end()
 
     def replace(self, entries: Sequence[Entry], previous_term: int) -> None:
         """Replace the log's tail, starting at the first entry's index, and sync.
@@ -280,7 +280,7 @@ class DurableLog:
         self.last_term = scan.entries[-1].term if scan.entries else header.previous_term
 
         if following is None:
-            self._check_tail(path, len(data), scan, decode_mark(data, header))
+            self._check_tail(path, len(data), scan, decode_synced_end(data, header))
             self._open_last(path, header, data, scan)
         elif self.last_index + 1 != following:
             raise MetadataDamaged(path, self._describe(scan) + f", and the next file begins with entry {following}")
@@ -291,7 +291,7 @@ class DurableLog:
         return f"{where} is damaged ({scan.fault})" if scan.fault else f"{where} is missing"
 
     def _check_tail(self, path: str, size_bytes: int, scan: Scan, synced_end: int | None) -> None:
-        """Raise MetadataDamaged if a confirmed entry is missing. Without a mark, any entry may have been confirmed."""
+        """Raise MetadataDamaged if a confirmed entry is missing. Without the synced end, any may have been."""
         if judge(size_bytes, scan.end, synced_bytes=size_bytes if synced_end is None else synced_end).is_loss:
             proof = "so is its position mark" if synced_end is None else f"the file was synced up to byte {synced_end}"
             raise MetadataDamaged(path, f"{self._describe(scan)}, and {proof}")
@@ -305,9 +305,9 @@ class DurableLog:
         self._end = scan.end
         self._needs_new_file = False
 
-        mark = decode_mark(data, header)
-        synced_end = mark or ENTRIES_START
-        if mark == scan.end == len(data):
+        stored_end = decode_synced_end(data, header)
+        synced_end = stored_end or ENTRIES_START
+        if stored_end == scan.end == len(data):
             return
 
         if scan.end < len(data):
@@ -324,8 +324,8 @@ class DurableLog:
         write_exactly(files, self._fd, data[synced_end : scan.end], synced_end)
         files.fdatasync(self._fd)
 
-        self._write_mark()
-        if mark is None:  # without a mark, a torn tail looks like lost entries
+        self._write_synced_end()
+        if stored_end is None:  # without it, a torn tail looks like lost entries
             files.fdatasync(self._fd)
 
     def _start_file(self, entries: bytes = b"") -> None:
@@ -373,10 +373,12 @@ class DurableLog:
             self._needs_new_file = True
             raise EntriesUncertain("the metadata log couldn't be written or truncated") from cause
 
-    def _write_mark(self) -> None:
+    def _write_synced_end(self) -> None:
         """Record in the file how far it is synced. If that fails, the entries are safe, and a new file begins."""
         try:
-            write_exactly(self._files, self._fd, encode_mark(self._first_indexes[-1], self._end), MARK_POSITION)
+            write_exactly(
+                self._files, self._fd, encode_synced_end(self._first_indexes[-1], self._end), SYNCED_END_POSITION
+            )
         except OSError as error:
             self._needs_new_file = True
             logger.warning("%s: can't write the position mark (%s)", self._path(self._first_indexes[-1]), error)

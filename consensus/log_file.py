@@ -1,12 +1,12 @@
 """One file of the metadata log.
 
     header      magic, format version, index of the first entry, term of the entry before it, CRC-32C
-    mark        how far the file was synced when this was written, CRC-32C
+    synced end  how far the file was synced when this was written, CRC-32C
     generation  with a CRC-32C; not in format 1, where it is 0
     entries     from ENTRIES_START on
 
-The mark distinguishes a torn tail from lost metadata. It is written after each sync and goes to stable storage with the
-next sync. So it may lag, but it never overstates. A broken entry below the mark was once confirmed, and one above it
+The *synced end* distinguishes a torn tail from lost metadata. It is written after each sync and goes to stable storage
+with the next sync. So it may lag, but it never overstates. A broken entry below it was once confirmed, and one above it
 never was. Everything before the entries lies within one disk sector, which is written whole or not at all.
 
 A file *voids* other files' entries from its own first index on, which means that recovery ignores them. This applies to
@@ -29,10 +29,10 @@ MAGIC = b"WALRUSML"
 ENTRIES_START = 64
 
 _HEADER = struct.Struct(">8sHQQ")
-_MARK = struct.Struct(">Q")
+_POSITION = struct.Struct(">Q")
 _GENERATION = struct.Struct(">Q")
 _CRC = struct.Struct(">I")
-MARK_POSITION = 32
+SYNCED_END_POSITION = 32
 GENERATION_POSITION = 48
 
 
@@ -55,18 +55,18 @@ def first_indexes(names: list[str]) -> list[int]:
     return sorted(int(stem) for stem in stems if stem.isdecimal())
 
 
-def encode_mark(first_index: int, synced_end: int) -> bytes:
-    """The bytes at MARK_POSITION. The checksum covers the first index too: a mark is good for its own file only."""
-    mark = _MARK.pack(synced_end)
-    return mark + _CRC.pack(crc32c(mark, crc32c(_MARK.pack(first_index))))
+def encode_synced_end(first_index: int, synced_end: int) -> bytes:
+    """The bytes at SYNCED_END_POSITION. The checksum covers the first index too: they fit no other file."""
+    packed = _POSITION.pack(synced_end)
+    return packed + _CRC.pack(crc32c(packed, crc32c(_POSITION.pack(first_index))))
 
 
 def encode_file(header: LogFileHeader, entries: bytes = b"") -> bytes:
-    """Encode a new file. Its mark covers all the entries, so sync the file before giving it its final name."""
+    """Encode a new file. All its entries count as synced, so sync the file before giving it its final name."""
     version = FORMAT_VERSION if header.generation else 1
     body = _HEADER.pack(MAGIC, version, header.first_index, header.previous_term)
-    start = (body + _CRC.pack(crc32c(body))).ljust(MARK_POSITION, b"\0")
-    start += encode_mark(header.first_index, ENTRIES_START + len(entries))
+    start = (body + _CRC.pack(crc32c(body))).ljust(SYNCED_END_POSITION, b"\0")
+    start += encode_synced_end(header.first_index, ENTRIES_START + len(entries))
     if header.generation:
         start = start.ljust(GENERATION_POSITION, b"\0") + _encode_generation(header)
     return start.ljust(ENTRIES_START, b"\0") + entries
@@ -74,7 +74,7 @@ def encode_file(header: LogFileHeader, entries: bytes = b"") -> bytes:
 
 def _encode_generation(header: LogFileHeader) -> bytes:
     generation = _GENERATION.pack(header.generation)
-    return generation + _CRC.pack(crc32c(generation, crc32c(_MARK.pack(header.first_index))))
+    return generation + _CRC.pack(crc32c(generation, crc32c(_POSITION.pack(header.first_index))))
 
 
 def decode_header(data: bytes, path: str) -> LogFileHeader:
@@ -98,10 +98,10 @@ def decode_header(data: bytes, path: str) -> LogFileHeader:
     return header
 
 
-def decode_mark(data: bytes, header: LogFileHeader) -> int | None:
-    """How far the file was synced. None if the mark is corrupt."""
-    end = MARK_POSITION + _MARK.size + _CRC.size
-    (synced_end,) = _MARK.unpack_from(data, MARK_POSITION)
-    if data[MARK_POSITION:end] != encode_mark(header.first_index, synced_end):
+def decode_synced_end(data: bytes, header: LogFileHeader) -> int | None:
+    """How far the file was synced. None if that record is corrupt."""
+    end = SYNCED_END_POSITION + _POSITION.size + _CRC.size
+    (synced_end,) = _POSITION.unpack_from(data, SYNCED_END_POSITION)
+    if data[SYNCED_END_POSITION:end] != encode_synced_end(header.first_index, synced_end):
         return None
     return int(synced_end)

@@ -1,6 +1,6 @@
 """Does the disk work of `MetadataLog` on threads, so that the event loop never waits for the disk.
 
-There are three jobs. Each runs at most once at a time, and has a thread to itself:
+There are three operations. Each runs at most once at a time, and has a thread to itself:
 
 - Writing what the Raft core has handed out: the term and vote, a leader's snapshot, and entries.
 - Saving this node's own snapshots, after which old files of the log can be removed.
@@ -31,7 +31,7 @@ logger = logging.getLogger("walrusmq.metadata")
 T = TypeVar("T")
 
 THREADS = 3
-"""One thread for each job, so that neither a snapshot nor upkeep delays proposals."""
+"""One thread for each operation, so that neither a snapshot nor upkeep delays proposals."""
 RETRY_DISK_S = 0.25
 """The pause before a failed write is retried."""
 SNAPSHOT_EVERY_BYTES = 512 << 10
@@ -54,7 +54,7 @@ class LogWriter:
     Args:
         storage: The folder.
         snapshot_every_entries: The number of small entries between two snapshots of a small state.
-        wake: Called when a job has ended, or a retry is due.
+        wake: Called when an operation has ended, or a retry is due.
     """
 
     def __init__(self, storage: GroupStorage, snapshot_every_entries: int, wake: Callable[[], None]) -> None:
@@ -95,8 +95,8 @@ class LogWriter:
         return asyncio.get_running_loop().run_in_executor(self._executor, call, *arguments)
 
     async def wait(self) -> None:
-        """Wait for the jobs that are running."""
-        if running := [job for job in (self._writing, self._maintenance) if job is not None]:
+        """Wait for the operations that are running."""
+        if running := [operation for operation in (self._writing, self._maintenance) if operation is not None]:
             await asyncio.wait(running)
         if self._saving_snapshot is not None:
             await self._saving_snapshot
@@ -118,7 +118,7 @@ class LogWriter:
         if self._writing is not None or now_s < self._retry_at_s or not (self._queue or self._purge_index):
             return []
         if self._queue.has_snapshot and self._saving_snapshot is not None:
-            return []  # both jobs would change the snapshot files
+            return []  # both operations would change the snapshot files
 
         batch = self._queue.drain()
         purge_index = self._purge_index

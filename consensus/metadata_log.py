@@ -540,8 +540,8 @@ class MetadataLog:
             self.is_disk_failing = False
             logger.warning("the metadata log accepts commands again")
 
-        for mark in batch.marks:
-            self.core.persisted(mark, now_s)
+        for receipt in batch.receipts:
+            self.core.persisted(receipt, now_s)
 
         if batch.snapshot is not None:
             self._machine.restore(batch.snapshot)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from walrusmq.consensus.entry import Entry
-from walrusmq.consensus.raft.types import HardState, Mark, Message, Ready, Snapshot, without_promises_from
+from walrusmq.consensus.raft.types import HardState, Message, Ready, Receipt, Snapshot, without_promises_from
 
 MAX_WAITING_MESSAGES = 1_000
 """The limit on responses that wait for a hanging or failing disk. If one is dropped, Raft repeats its request."""
@@ -22,7 +22,7 @@ class PersistBatch(NamedTuple):
     hard_state: HardState | None
     snapshot: Snapshot | None
     entries: list[Entry]
-    marks: list[Mark]
+    receipts: list[Receipt]
     messages: list[Message]
 
     @property
@@ -39,7 +39,7 @@ def gather(readies: Iterable[Ready], before: PersistBatch = NOTHING) -> PersistB
     hard_state = before.hard_state
     snapshot = before.snapshot
     entries = list(before.entries)
-    marks = list(before.marks)
+    receipts = list(before.receipts)
     messages = list(before.messages)
 
     for ready in readies:
@@ -57,10 +57,10 @@ def gather(readies: Iterable[Ready], before: PersistBatch = NOTHING) -> PersistB
             messages = without_promises_from(first, messages)
 
         if ready.must_persist:
-            marks.append(ready.mark)
+            receipts.append(ready.receipt)
         messages += ready.messages_after
 
-    return PersistBatch(hard_state, snapshot, entries, marks, messages)
+    return PersistBatch(hard_state, snapshot, entries, receipts, messages)
 
 
 class PersistQueue:

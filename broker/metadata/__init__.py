@@ -1,7 +1,7 @@
 """The cluster's metadata: nodes, topics, segments and configs. Only commands change it, in the same way on every node.
 
 Each node keeps the metadata in memory, as the cluster *image*. A partition is a *chain* of segments. The last segment
-is *open*, and is written by its *members*: the leader and its followers. The earlier segments are *sealed*, and the
+is *open*, and is written by its members. The earlier segments are *sealed*, and the
 nodes that keep a sealed segment are its *holders*. Each registration of a node begins a new *incarnation* of that node.
 
 - The image: ``image`` applies commands to the ``image_state``. That consists of ``image_parts``, ``first_epochs``,

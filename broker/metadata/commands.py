@@ -6,8 +6,8 @@ The proposer decides anything that could differ between nodes (times, ids, place
 Every start replays old commands, so a command's meaning must never change. A new meaning needs a new version or a new
 command, and a new feature level. In a new version, a field's default stands for the old meaning.
 
-An *incarnation* is one registration of a node. A partition is a *chain* of segments. The *members* of the open segment
-write it, and the *holders* of a sealed segment keep it. Compaction gives a segment a new *generation*.
+An *incarnation* is one registration of a node. A partition is a *chain* of segments. The *holders* of a sealed segment
+keep it. Compaction gives a segment a new *generation*.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Detects the sealed segments that lack replicas. The nodes with a replica are a segment's *holders*.
 
-A segment is *stored* if the object store has it. The *members* are the nodes that write an open segment. No I/O.
+A segment is *stored* if the object store has it. No I/O.
 """
 
 from __future__ import annotations

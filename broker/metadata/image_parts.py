@@ -1,7 +1,6 @@
 """The nodes, topics and partitions of the cluster *image*, which is each node's copy of the metadata.
 
-Only applied commands change them. The *members* of an open segment write it, and the *holders* of a sealed segment keep
-it.
+Only applied commands change them. The *holders* of a sealed segment keep it.
 """
 
 from __future__ import annotations

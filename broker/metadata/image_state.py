@@ -1,6 +1,6 @@
 """The content of the cluster *image*, which is each node's copy of the metadata, and the queries on it.
 
-An *incarnation* is one registration of a node. The *members* of an open segment are its leader and its followers.
+An *incarnation* is one registration of a node.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Applies the commands about a partition's segments to the cluster image. ``appliers`` has all other commands.
 
-The *members* of an open segment write it, and the *holders* of a sealed segment keep it. A replicated segment is
-*fenced* once its leader's session has ended.
+The *holders* of a sealed segment keep it. A replicated segment is *fenced* once its leader's session has ended.
 """
 
 from __future__ import annotations

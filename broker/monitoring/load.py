@@ -28,7 +28,7 @@ FOLLOW_S = 0.25
 """How often those with waiting requests are looked at. Shorter waits count as 0."""
 MAX_FOLLOWED = 32
 """Each costs a system call. The connections take turns, so a few stand for all."""
-MAX_MARKS = 1_000
+MAX_ARRIVALS = 1_000
 """The limit for one connection. Only waits of several minutes reach it, and are then less exact."""
 RECENT_SEARCHES = 5
 """The wait is the median of this many, so that one burst or pause doesn't count."""
@@ -44,7 +44,7 @@ class Traffic(NamedTuple):
     sent_bytes: float = 0
 
 
-class Mark(NamedTuple):
+class Arrival(NamedTuple):
     """How many bytes had arrived on a connection at a time."""
 
     at_s: float
@@ -69,7 +69,7 @@ class LoadWatch:
         self._slicer = slicer
         self._tasks = Tasks(logger)
 
-        self._marks: dict[Connection, deque[Mark]] = {}
+        self._arrivals: dict[Connection, deque[Arrival]] = {}
         self._waits_s = deque([0.0] * RECENT_SEARCHES, maxlen=RECENT_SEARCHES)
         self._searched_s = 0.0
         self._searches = 0
@@ -112,16 +112,16 @@ class LoadWatch:
         return Traffic(*((now - then) / during_s for now, then in zip(_counters(connection), before, strict=True)))
 
     def _pause_s(self) -> float:
-        return FOLLOW_S if self._marks else SEARCH_S
+        return FOLLOW_S if self._arrivals else SEARCH_S
 
     def _sample(self) -> Steps[None]:
         is_search_due = self._monotonic() - self._searched_s >= SEARCH_S - FOLLOW_S / 2
         if is_search_due:
             for connection in (yield from self._some_busy_connections()):
-                self._marks.setdefault(connection, deque())
+                self._arrivals.setdefault(connection, deque())
 
         now_s = self._monotonic()
-        wait_s = max((self._follow(connection, now_s) for connection in list(self._marks)), default=0.0)
+        wait_s = max((self._follow(connection, now_s) for connection in list(self._arrivals)), default=0.0)
         if is_search_due:
             self._waits_s.append(wait_s)
             self._searched_s = now_s
@@ -152,7 +152,7 @@ class LoadWatch:
         self._searches += 1
         step = len(busy) // MAX_FOLLOWED + 1
         sample = busy[self._searches % step :: step]
-        return sample[: MAX_FOLLOWED - len(self._marks)]
+        return sample[: MAX_FOLLOWED - len(self._arrivals)]
 
     def _follow(self, connection: Connection, now_s: float) -> float:
         """Return how long a connection's next request has waited at least, and forget it if none waits."""
@@ -160,17 +160,17 @@ class LoadWatch:
         waiting_bytes = 0 if activity.was_throttled else connection.waiting_bytes()
         activity.was_throttled = False
         if not waiting_bytes:
-            del self._marks[connection]
+            del self._arrivals[connection]
             return 0.0
 
-        marks = self._marks[connection]
+        arrivals = self._arrivals[connection]
         begun_bytes = activity.received_bytes - connection.backlog_bytes
-        while marks and marks[0].arrived_bytes <= begun_bytes:
-            marks.popleft()
+        while arrivals and arrivals[0].arrived_bytes <= begun_bytes:
+            arrivals.popleft()
 
-        if len(marks) < MAX_MARKS:
-            marks.append(Mark(now_s, begun_bytes + waiting_bytes))
-        return now_s - marks[0].at_s
+        if len(arrivals) < MAX_ARRIVALS:
+            arrivals.append(Arrival(now_s, begun_bytes + waiting_bytes))
+        return now_s - arrivals[0].at_s
 
 
 def _counters(connection: Connection) -> Traffic:

@@ -1,6 +1,6 @@
 """Decides where things go: leaders, followers, sealed segments and voters. Nothing here does I/O or reads a clock.
 
-A partition's *assigned* nodes are where it should be. Its *members* write its open segment, and may include stand-ins
+A partition's *assigned* nodes are where it should be. The members of its open segment may include stand-ins
 for assigned nodes that are down. The *holders* of a sealed segment keep its replicas.
 
 - ``layout`` has the one rule that spreads replicas over nodes and racks. The other files build on it.

@@ -1,4 +1,4 @@
-"""Chooses a partition's assigned nodes, and the *members* of its next segment: the leader and its followers."""
+"""Chooses a partition's assigned nodes, and the members of its next segment."""
 
 from __future__ import annotations
 

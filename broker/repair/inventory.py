@@ -222,7 +222,7 @@ class Inventory:
             name = SegmentName(command.topic_id, command.partition, segment.id)
             self._store.held.forget((*name, segment.generation))
 
-            # The change has outdated the segment's marks, which compaction may forget before the check runs.
+            # The change has outdated the segment's pins, which compaction may forget before the check runs.
             self._add(name, [segment.generation, *self._kept.known_generations(name)])
 
     def _sealed(self, command: RolloverSegment, segment: SealedSegment) -> None:

@@ -280,7 +280,7 @@ class Reconciler:
         if current is None:
             self._takers.forget(name)
             return
-        async with self._bursts.job() if self._can_wait(current) else nullcontext():
+        async with self._bursts.operation() if self._can_wait(current) else nullcontext():
             if (current := self._needing_repair(name)) is not None:
                 await self._try_change(name, current)
 

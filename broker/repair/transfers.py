@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.placement.holders import nearest_first
-from walrusmq.broker.repair.kept_logs import KeptLogs, Mark
+from walrusmq.broker.repair.kept_logs import KeptLogs, Pin
 from walrusmq.broker.repair.local_replicas import LocalReplicas
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
@@ -138,10 +138,10 @@ class Transfers:
         else:
             return HoldSegmentResponse(is_held=True)
 
-        mark = self.kept.keep(current, request.generation)
-        if mark.work is None:
-            mark.work = self._begin(work())
-        return HoldSegmentResponse(is_held=await self._outcome(mark, ANSWER_S))
+        pin = self.kept.keep(current, request.generation)
+        if pin.work is None:
+            pin.work = self._begin(work())
+        return HoldSegmentResponse(is_held=await self._outcome(pin, ANSWER_S))
 
     def _pieces(self, name: SegmentName, first_id: int) -> list[SealedSegment]:
         sealed = self._image.partition(name.topic_id, name.partition).sealed
@@ -157,11 +157,11 @@ class Transfers:
         Raises CorruptMessage if a batch is corrupt or missing in all sources, ReplicaNotAvailable if a source that may
         have it is unreachable, and other KafkaErrors.
         """
-        mark = self.kept.keep(current, current.segment.generation)
-        if mark.work is not None:  # let an earlier transfer end, and then try with these sources
-            await asyncio.wait([mark.work])
-        mark.work = self._begin(self._complete(current, sources))
-        await self._outcome(mark, None)
+        pin = self.kept.keep(current, current.segment.generation)
+        if pin.work is not None:  # let an earlier transfer end, and then try with these sources
+            await asyncio.wait([pin.work])
+        pin.work = self._begin(self._complete(current, sources))
+        await self._outcome(pin, None)
 
     async def restore_gaps(self, held: LocalSegment) -> None:
         """If this node lacks a compacted log's list of gaps, get it from another holder, unless none has it.
@@ -220,16 +220,16 @@ class Transfers:
         if not task.cancelled() and (error := task.exception()) and not isinstance(error, KafkaError | OSError):
             logger.error("completing a replica failed", exc_info=error)
 
-    async def _outcome(self, mark: Mark, timeout_s: float | None) -> bool:
+    async def _outcome(self, pin: Pin, timeout_s: float | None) -> bool:
         """Whether the work has ended in time. Raises its error as a KafkaError."""
-        work = mark.work
+        work = pin.work
         assert work is not None
         await asyncio.wait([work], timeout=timeout_s)
         if not work.done():
             return False
 
-        if mark.work is work:
-            mark.work = None
+        if pin.work is work:
+            pin.work = None
         error = BrokerNotAvailable("it is stopping") if work.cancelled() else work.exception()
         if error is not None:
             raise error if isinstance(error, KafkaError) else KafkaStorageError(str(error))

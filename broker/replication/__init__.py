@@ -1,7 +1,7 @@
 """Replicates open segments, and fails over when a leader is lost. ``assembly`` builds the parts.
 
-An open segment's replicas are its *members*. A follower can be dropped. For any other change, the segment is sealed,
-and the next one opens with other members.
+An open segment's *members* are the nodes that write it: its leader and its followers. A follower can be dropped. For
+any other change, the segment is sealed, and the next one opens with other members.
 
 - Replication: ``stream`` sends the leader's batches, ``progress`` tracks them, and ``followers`` stores them.
   ``replica_timeout`` says how long to wait for another node's disk.

@@ -1,6 +1,6 @@
 """Sends and answers CloseSegments, the request that is used to seal a replicated segment.
 
-The sender is called the *closer*. It is the segment's leader, or in a failover another *member* (replica). A segment is
+The sender is called the *closer*. It is the segment's leader, or in a failover another member. A segment is
 *fenced* once its leader's session has ended. A request carries *questions*, each for one step of one segment:
 
 - DESCRIBE: report the size of your replica.

@@ -1,7 +1,7 @@
 """Gives a partition a new leader after the old one has failed, by sealing its open segment and opening the next.
 
-A segment's replicas are its *members*. When the metadata log records that the leader has died or restarted, the segment
-is *fenced*: members acknowledge no more batches. One live member, the *closer*, then takes these steps:
+When the metadata log records that a segment's leader has died or restarted, the segment is *fenced*: its members
+acknowledge no more batches. One live member, the *closer*, then takes these steps:
 
 1. It asks the members for the sizes of their replicas. Each member applies the fence before it answers, so the old
    leader can't get anything acknowledged beyond that size.

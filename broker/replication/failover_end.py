@@ -1,7 +1,7 @@
 """Where a failover ends a segment (`safe_end`), and which node does it (`closers`). No I/O.
 
-An open segment is written by its *members*: its leader and its followers. When the leader's session ends, the segment
-is *fenced*, and takes no more records. A live member then asks all members how long their replicas are. The segment
+When the session of an open segment's leader ends, the segment is *fenced*, and takes no more records.
+A live member then asks all members how long their replicas are. The segment
 ends where the longest replica does, even if that replica is empty. The question is how many answers it takes to be
 sure.
 

@@ -1,6 +1,6 @@
 """Changes the replicas of the partitions that this node leads, after a failure, a join or a reassignment.
 
-An open segment's replicas (its *members*) can only shrink, by ``drops``. Any other change is a *rollover*: the segment
+An open segment's members can only shrink, by ``drops``. Any other change is a *rollover*: the segment
 is sealed, and the next one opens with the new members.
 """
 

@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import Generic, TypeVar
 
 Segment = TypeVar("Segment")
-Mark = TypeVar("Mark")
+Boundary = TypeVar("Boundary")
 
 MAX_FRAMES = 8
 """The limit on unanswered frames. At the limit, new batches wait, and are then sent together."""
@@ -36,23 +36,23 @@ MUCH_FASTER = 8
 
 
 @dataclass(slots=True)
-class PendingChunk(Generic[Segment, Mark]):
+class PendingChunk(Generic[Segment, Boundary]):
     """Consecutive batches of one segment, from ``position`` up to ``end``."""
 
     segment: Segment
     position: int
     batches: list[bytes]
     size_bytes: int
-    end: Mark
+    end: Boundary
     turn: int
     """Its place in the order of sending: the share of the link that its segment needs up to its end."""
 
 
 @dataclass(slots=True, eq=False)
-class Frame(Generic[Segment, Mark]):
+class Frame(Generic[Segment, Boundary]):
     """The batches that one request carries."""
 
-    chunks: list[PendingChunk[Segment, Mark]]
+    chunks: list[PendingChunk[Segment, Boundary]]
     size_bytes: int
     sent_s: float
     written_bytes: int = 0
@@ -61,7 +61,7 @@ class Frame(Generic[Segment, Mark]):
     """How much of that hadn't arrived at the last check."""
 
 
-class FollowerProgress(Generic[Segment, Mark]):
+class FollowerProgress(Generic[Segment, Boundary]):
     """Packs one follower's batches into frames, and counts what it hasn't acknowledged.
 
     Nothing is ever sent twice: a follower that misses a batch no longer follows that segment.
@@ -71,9 +71,9 @@ class FollowerProgress(Generic[Segment, Mark]):
 
     def __init__(self) -> None:
         self.unacknowledged_bytes = 0
-        self._unsent: deque[PendingChunk[Segment, Mark]] = deque()
-        self._last_unsent: dict[Segment, PendingChunk[Segment, Mark]] = {}
-        self._in_flight: dict[Frame[Segment, Mark], None] = {}
+        self._unsent: deque[PendingChunk[Segment, Boundary]] = deque()
+        self._last_unsent: dict[Segment, PendingChunk[Segment, Boundary]] = {}
+        self._in_flight: dict[Frame[Segment, Boundary], None] = {}
         self.in_flight_bytes = 0
         self._share_bytes = 0
         """What a segment would have sent so far, had it always had batches waiting."""
@@ -82,7 +82,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         self._recent_busy_s = 0.0
         self._outpaced_s = inf
 
-    def add(self, segment: Segment, position: int, batch: bytes, end: Mark) -> None:
+    def add(self, segment: Segment, position: int, batch: bytes, end: Boundary) -> None:
         """Queue the next batch of a segment."""
         size = len(batch)
         self.unacknowledged_bytes += size
@@ -112,12 +112,12 @@ class FollowerProgress(Generic[Segment, Mark]):
         """Whether batches are waiting, and another frame may be in flight."""
         return bool(self._unsent) and len(self._in_flight) < MAX_FRAMES
 
-    def next_frame(self, now_s: float) -> Frame[Segment, Mark]:
+    def next_frame(self, now_s: float) -> Frame[Segment, Boundary]:
         """Pack the batches whose turn it is into a frame, and count it as in flight."""
         if self.unacknowledged_bytes - self.in_flight_bytes > FRAME_BYTES:
             self._unsent = deque(sorted(self._unsent, key=attrgetter("turn")))
 
-        frame: Frame[Segment, Mark] = Frame([], 0, now_s)
+        frame: Frame[Segment, Boundary] = Frame([], 0, now_s)
         unsent = self._unsent
         last_unsent = self._last_unsent
         waiting_segments = len(last_unsent)
@@ -133,7 +133,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         self.in_flight_bytes += frame.size_bytes
         return frame
 
-    def record_answer(self, frame: Frame[Segment, Mark], now_s: float) -> bool:
+    def record_answer(self, frame: Frame[Segment, Boundary], now_s: float) -> bool:
         """Record that the follower has answered a frame. Returns False if `give_up` has already dropped that frame."""
         if frame not in self._in_flight:
             return False
@@ -148,7 +148,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         return True
 
     @property
-    def oldest(self) -> Frame[Segment, Mark] | None:
+    def oldest(self) -> Frame[Segment, Boundary] | None:
         """The oldest unanswered frame."""
         return next(iter(self._in_flight), None)
 
@@ -203,7 +203,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         """How long the oldest unanswered frame has been under way."""
         return next((now_s - frame.sent_s for frame in self._in_flight), 0.0)
 
-    def reset_lag(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
+    def reset_lag(self, now_s: float, is_pending: Callable[[Segment, Boundary], bool]) -> None:
         """Reset the lag of the frames that the leader hasn't synced either.
 
         The follower isn't to blame for that delay, because both nodes may use the same slow storage.

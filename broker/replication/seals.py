@@ -1,4 +1,4 @@
-"""Seals a segment of a replicated partition, and chooses the replicas (*members*) of the next segment.
+"""Seals a segment of a replicated partition, and chooses the members of the next segment.
 
 A leader and a failover both use these steps. The first two overlap, since each waits for the members' disks.
 

@@ -217,13 +217,13 @@ class Logins:
         if not self.accepts_passwords:
             raise Refused("passwords aren't accepted here")
 
-        mark = hmac.digest(self._recognizing_key, password.encode(errors="surrogateescape"), "sha256")
+        digest = hmac.digest(self._recognizing_key, password.encode(errors="surrogateescape"), "sha256")
         credentials = [self.credential_or_decoy(name, mechanism) for mechanism in ScramMechanism]
         newest = self.newest_credential(name)
 
         def recognized() -> Credential | None:
             known = self._recognized.get(name)
-            return known[0] if known and hmac.compare_digest(known[1], mark) and known[0] == newest else None
+            return known[0] if known and hmac.compare_digest(known[1], digest) and known[0] == newest else None
 
         def hashed() -> Credential | None:
             """Hash the password, unless an earlier login in the queue has verified it, as is common after a restart."""
@@ -236,7 +236,7 @@ class Logins:
         if matched is None or matched != self.newest_credential(name):  # the password may have changed meanwhile
             raise self._wrong_password(name, *self._usable_kinds)
 
-        self._recognized[name] = (matched, mark)
+        self._recognized[name] = (matched, digest)
         return Grant(name, matched, is_by_password=True)
 
     @property

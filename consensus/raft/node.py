@@ -23,10 +23,10 @@ from walrusmq.consensus.raft.types import (
     AppendRequest,
     AppendResponse,
     HardState,
-    Mark,
     Message,
     ReadDone,
     Ready,
+    Receipt,
     Role,
     Snapshot,
     SnapshotPiece,
@@ -305,13 +305,13 @@ class RaftNode:
             return ready
         return None
 
-    def persisted(self, mark: Mark, now_s: float) -> None:
+    def persisted(self, receipt: Receipt, now_s: float) -> None:
         """Report that a Ready was persisted and synced. Call this in the order of the Readies."""
-        if mark.hard_state is not None:
-            self._synced_hard_state = mark.hard_state
-        if mark.last_index and self.log.term_at(mark.last_index) == mark.last_term:
-            self.log.persisted_index = max(self.log.persisted_index, mark.last_index)
-        if mark.hard_state == (self.term, self.node_id):
+        if receipt.hard_state is not None:
+            self._synced_hard_state = receipt.hard_state
+        if receipt.last_index and self.log.term_at(receipt.last_index) == receipt.last_term:
+            self.log.persisted_index = max(self.log.persisted_index, receipt.last_index)
+        if receipt.hard_state == (self.term, self.node_id):
             self._count_ballot(self.node_id, now_s)
         if self._leadership is not None:
             self._leadership.advance_commit(now_s)

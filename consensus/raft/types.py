@@ -177,7 +177,7 @@ class TimeoutNow:
 Message = VoteRequest | VoteResponse | AppendRequest | AppendResponse | SnapshotPiece | SnapshotResponse | TimeoutNow
 
 
-class Mark(NamedTuple):
+class Receipt(NamedTuple):
     """Identifies what a Ready persists. Pass it to `RaftNode.persisted`."""
 
     last_index: int
@@ -216,14 +216,14 @@ class Ready:
         return self.hard_state is not None or self.snapshot is not None or bool(self.entries)
 
     @property
-    def mark(self) -> Mark:
+    def receipt(self) -> Receipt:
         """Pass this to `RaftNode.persisted` once everything is synced."""
         if self.entries:
             last = self.entries[-1]
-            return Mark(last.index, last.term, self.hard_state)
+            return Receipt(last.index, last.term, self.hard_state)
         if self.snapshot is not None:
-            return Mark(self.snapshot.last_index, self.snapshot.last_term, self.hard_state)
-        return Mark(0, 0, self.hard_state)
+            return Receipt(self.snapshot.last_index, self.snapshot.last_term, self.hard_state)
+        return Receipt(0, 0, self.hard_state)
 
 
 class Status(NamedTuple):

@@ -78,12 +78,12 @@ class GeneratedSecret(Secret):
     def exempts(self, *, is_member: bool) -> bool:
         return not self.is_required and (is_member or not self.is_protected)
 
-    def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
+    def of_acceptor(self, path: str | None, fingerprint: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
         """Read the acceptor's secret.
 
         A member trusts only the files of its own system user. Otherwise any user could pose as a peer.
         """
-        if path is None or mark == self.mark(nonce):
+        if path is None or fingerprint == self.fingerprint(nonce):
             return self
         text = _read(path, owner=None if is_joining and not self.needs_same_user else system.user_id())
         return self if text is None else Secret(text)

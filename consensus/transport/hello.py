@@ -161,7 +161,10 @@ class DialerHello:
             return None
 
         self._shared = self._secret.of_acceptor(
-            response.secret_path, bytes(response.secret_mark), self._nonce, is_joining=self._identity.cluster_id is None
+            response.secret_path,
+            bytes(response.secret_fingerprint),
+            self._nonce,
+            is_joining=self._identity.cluster_id is None,
         ).bound_to(b"")
         key = self._shared.bound_to(self._channel)
         proof = HelloProofRequest(proof=key.prove(Role.DIALER, self._hello, self._answer_body))
@@ -283,7 +286,7 @@ class AcceptorHello:
         self._greeted_with = secret and secret.bound_to(self._channel)
         if secret is not None and secret.path is not None and hello.has_made_secret:
             response.secret_path = secret.path
-            response.secret_mark = secret.mark(bytes(hello.nonce))
+            response.secret_fingerprint = secret.fingerprint(bytes(hello.nonce))
 
         try:
             candidate = self._check(hello)

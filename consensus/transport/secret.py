@@ -57,7 +57,7 @@ class Secret:
         """Whether the proof is right. This takes the same time for any proof."""
         return hmac.compare_digest(proof, self.prove(role, hello, answer))
 
-    def mark(self, nonce: bytes) -> bytes:
+    def fingerprint(self, nonce: bytes) -> bytes:
         """A fingerprint for comparing secrets. Use it only for random secrets, since it allows offline guessing."""
         return hmac.digest(self._key, b"walrusmq hello 1: mark" + nonce, "sha256")
 
@@ -65,7 +65,7 @@ class Secret:
         """Whether a peer may go without a proof."""
         return False
 
-    def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
+    def of_acceptor(self, path: str | None, fingerprint: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
         """The secret to use with an accepting node, which has sent the path and the fingerprint of its own secret."""
         return self
 

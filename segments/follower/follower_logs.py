@@ -1,6 +1,6 @@
 """Creates, recovers and closes this node's replicas of the open segments that other nodes lead.
 
-A segment's replicas are its *members*. A failover relies on them. So a member that finds its replica corrupt
+A failover relies on the replicas of a segment's members. So a member that finds its replica corrupt
 reports a possible loss to the cluster before it truncates the file. If it knew the log's end, from memory or from a
 clean shutdown, the report names only that segment. If it had to scan for the end, the report covers all its replicas:
 whatever corrupt this log may have shortened others, and no scan would notice that.

@@ -1,8 +1,8 @@
 """One partition on the node that leads it: its state, its appends and their acknowledgements.
 
 A partition is a *chain* of sealed (immutable) segments, followed by one open segment. A *rollover* seals the open
-segment and opens the next, possibly on another node. The open segment's replicas, including the leader, are its
-*members*. The leader may append only while it has a valid *lease* from the controller.
+segment and opens the next, possibly on another node. The leader may append only while it has a valid
+*lease* from the controller.
 
 An append has three steps:
 
@@ -77,7 +77,7 @@ class SegmentStopped(NotLeaderOrFollower):
 RequestRollover = Callable[["Partition", RolloverReason], object]
 """Starts the rollover of a partition. The second argument is the reason."""
 
-Mark = tuple[int, int, int]
+Boundary = tuple[int, int, int]
 """A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
 
 
@@ -99,7 +99,7 @@ DELETED = PartitionState.DELETED
 class Followers(Protocol):
     """The other members of a replicated segment, as its leader sees them."""
 
-    copied: Mark
+    copied: Boundary
     """How far all followers have acknowledged the log. `Partition.raise_high_watermark` is called when it advances."""
     written_s: float
     """When the last batch was sent, by `perf_counter`."""
@@ -600,11 +600,11 @@ class Partition(ReadablePartition):
             lowest = log.synced_offset, log.synced_position, log.synced_max_timestamp
         self._acknowledge(lowest)
 
-    def _acknowledge(self, mark: Mark) -> None:
-        if mark[0] > self.high_watermark:
-            assert mark[0] <= self.log.end_offset, "the high watermark never passes the log's end"
-            self.high_watermark, self.high_position, self.high_timestamp = mark
-            self._for_followers.release(mark[0])
+    def _acknowledge(self, end: Boundary) -> None:
+        if end[0] > self.high_watermark:
+            assert end[0] <= self.log.end_offset, "the high watermark never passes the log's end"
+            self.high_watermark, self.high_position, self.high_timestamp = end
+            self._for_followers.release(end[0])
             if self._watchers:
                 self.notify()
 

@@ -2,7 +2,7 @@
 
 The journal lets one sync make the appends of many partitions durable. Each sync writes one *frame*, whose entries each
 concern one log. Two files take turns, and are overwritten from the start, because a sync is fastest if the file doesn't
-grow. One pass over a file is a *cycle*. Its frames all carry the same random mark, so that neither an older frame
+grow. One pass over a file is a *cycle*. Its frames all carry the same random salt, so that neither an older frame
 nor a record's value can be mistaken for the next frame.
 
 Two facts distinguish corruption from an interrupted write:
@@ -50,7 +50,7 @@ It has no kind of its own, because a release before feature level 6 would write 
 
 _KIND = b"WQj1"
 _CYCLE = Struct("<4sQ8s")
-"""Identifies a cycle of a file: the format's magic bytes, a sequence number, and the random mark."""
+"""Identifies a cycle of a file: the format's magic bytes, a sequence number, and the random salt."""
 _FRAME = Struct(f"<{_CYCLE.size}sII")
 """A frame's header: `_CYCLE`, and the size and checksum of the entries."""
 _LOG_ID = Struct(f"<{TOPIC_ID_BYTES}sIQ")

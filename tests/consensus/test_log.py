@@ -17,7 +17,7 @@ from support.seeds import seeds
 from walrusmq.consensus.entry import Entry, encode_entries
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
 from walrusmq.consensus.log import DurableLog
-from walrusmq.consensus.log_file import ENTRIES_START, GENERATION_POSITION, MARK_POSITION, file_name
+from walrusmq.consensus.log_file import ENTRIES_START, GENERATION_POSITION, SYNCED_END_POSITION, file_name
 from walrusmq.protocol.records.crc import crc32c
 
 FOLDER = "/metadata"
@@ -209,7 +209,7 @@ def test_a_file_cut_below_its_synced_end_is_refused() -> None:
 def test_a_damaged_mark_alone_only_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     disk = LossyDisk()
     written = append(new_log(disk), b"one")
-    disk.names[path(1)].cached[MARK_POSITION] ^= 1
+    disk.names[path(1)].cached[SYNCED_END_POSITION] ^= 1
     with caplog.at_level(logging.WARNING):
         assert reopen(disk)[1] == written
     assert "mark" in caplog.text
@@ -222,7 +222,7 @@ def test_a_damaged_mark_together_with_a_damaged_entry_is_refused() -> None:
     disk = LossyDisk()
     append(new_log(disk), b"one")
     cached = disk.names[path(1)].cached
-    cached[MARK_POSITION] ^= 1
+    cached[SYNCED_END_POSITION] ^= 1
     cached[-1] ^= 1
     with pytest.raises(MetadataDamaged, match="and so is its position mark"):
         reopen(disk)
@@ -436,7 +436,7 @@ def test_a_damaged_generation_is_refused() -> None:
 def test_a_damaged_mark_is_repaired_before_anything_is_appended() -> None:
     disk = LossyDisk()
     written = append(new_log(disk), b"one")
-    disk.names[path(1)].cached[MARK_POSITION] ^= 1
+    disk.names[path(1)].cached[SYNCED_END_POSITION] ^= 1
     reopen(disk)
     disk.names[path(1)].cached = bytearray(disk.names[path(1)].stable) + b"torn"
     assert reopen(disk)[1] == written

@@ -7,7 +7,7 @@ import pytest
 
 
 @pytest.mark.posix("the examples quote for its shells")
-@pytest.mark.parametrize("module", ["cli.copy.marks", "cli.kafka_tools.java", "runtime.text.shell_commands"])
+@pytest.mark.parametrize("module", ["cli.copy.waypoints", "cli.kafka_tools.java", "runtime.text.shell_commands"])
 def test_the_examples_print_what_they_say(module):
     results = doctest.testmod(importlib.import_module(f"walrusmq.{module}"), verbose=False)
     assert results.attempted

@@ -223,8 +223,8 @@ class RaftMember:
         if not is_synced:
             self._disk_refused(written)
             return
-        for mark in written.marks:
-            self.core.persisted(mark, self._now_s())
+        for receipt in written.receipts:
+            self.core.persisted(receipt, self._now_s())
         if written.snapshot is not None:
             self._restore(written.snapshot)
         self._send(written.messages)

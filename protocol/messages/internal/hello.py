@@ -69,7 +69,8 @@ class HelloResponse:
     """The accepting node identifies itself. With ``needs_proof``, the next request must be a HelloProof.
 
     ``version`` is the negotiated protocol version. After an error, only the range of versions is meaningful. If the
-    node has generated its own secret, ``secret_path`` is that secret's file, and ``secret_mark`` is its fingerprint.
+    node has generated its own secret, ``secret_path`` is that secret's file, and ``secret_fingerprint`` is its
+    fingerprint.
     """
 
     error_code: int = field(Int16, "0+")
@@ -84,4 +85,4 @@ class HelloResponse:
     needs_proof: bool = field(Bool, "0+")
     nonce: bytes = field(Bytes, "0+")
     secret_path: str | None = field(String, "0+", tag=0, nullable="0+", default=None)
-    secret_mark: bytes = field(Bytes, "0+", tag=1)
+    secret_fingerprint: bytes = field(Bytes, "0+", tag=1)

@@ -32,9 +32,9 @@ from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
 from walrusmq.cli.copy import journal, keys, partitions
-from walrusmq.cli.copy.marks import Mark
 from walrusmq.cli.copy.passes import Transfer
 from walrusmq.cli.copy.sides import Side
+from walrusmq.cli.copy.waypoints import Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client import Acl, TopicPartition
 from walrusmq.testing import Broker
@@ -225,10 +225,10 @@ async def test_offsets_may_jump_on_either_side_but_lost_records_are_refused(
         assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
         assert committed(target.bootstrap_servers, "late") == 4
 
-    def refused_with_newer_marks() -> None:
+    def refused_with_newer_waypoints() -> None:
         with Producer(there()) as producer:
-            for mark in marks[2:]:
-                producer.send(journal.TOPIC, mark.value)
+            for waypoint in waypoints[2:]:
+                producer.send(journal.TOPIC, waypoint.value)
         assert run(source.bootstrap_servers, there()) == 1
         assert "t-0 on the target has lost records that were copied" in capsys.readouterr().err
 
@@ -240,9 +240,9 @@ async def test_offsets_may_jump_on_either_side_but_lost_records_are_refused(
         await asyncio.to_thread(interrupted)
     async with running_node(shutil.copytree(tmp_path / "data", tmp_path / "moved"), **SMALL) as node:
         await asyncio.to_thread(resumed_and_copied_on)
-        marks = await asyncio.to_thread(read, there(), journal.TOPIC)
+        waypoints = await asyncio.to_thread(read, there(), journal.TOPIC)
     async with running_node(shutil.copytree(tmp_path / "data", tmp_path / "older"), **SMALL) as node:
-        await asyncio.to_thread(refused_with_newer_marks)
+        await asyncio.to_thread(refused_with_newer_waypoints)
 
 
 @pytest.mark.usefixtures("small_batches")
@@ -491,12 +491,12 @@ def test_a_group_that_still_reads_on_the_source_is_named(source: Broker, copy: C
     assert copy("t")[0] == 0
 
 
-@pytest.mark.parametrize("marks", ["of today", "of an earlier version"])
+@pytest.mark.parametrize("waypoints", ["of today", "of an earlier version"])
 def test_keys_whose_tombstones_are_gone_are_deleted_in_little_memory(
-    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch, marks: str
+    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch, waypoints: str
 ) -> None:
-    def as_earlier(mark: Mark) -> bytes:
-        fields = json.loads(encode(mark))
+    def as_earlier(waypoint: Waypoint) -> bytes:
+        fields = json.loads(encode(waypoint))
         return json.dumps({name: fields[name] for name in list(fields)[:11]}).encode()
 
     async def unchecked(*_: object, **__: object) -> None:
@@ -504,10 +504,10 @@ def test_keys_whose_tombstones_are_gone_are_deleted_in_little_memory(
 
     monkeypatch.setattr(keys, "MAX_KEYS_BYTES", 300)
     source.create_topic("t", cleanup_policy="compact", delete_retention_ms=0)
-    encode = Mark.encode
+    encode = Waypoint.encode
     with pytest.MonkeyPatch.context() as earlier:
-        if marks == "of an earlier version":
-            earlier.setattr(Mark, "encode", as_earlier)
+        if waypoints == "of an earlier version":
+            earlier.setattr(Waypoint, "encode", as_earlier)
             earlier.setattr(partitions.PartitionCopy, "check_keys", unchecked)
         for key in "abcdefghij":
             source.send("t", "value", key=key)
@@ -518,7 +518,7 @@ def test_keys_whose_tombstones_are_gone_are_deleted_in_little_memory(
             source.send("t", "newer", key="b")
             source.clock.advance(seconds=1)
             source.compact()
-        if marks == "of an earlier version":
+        if waypoints == "of an earlier version":
             copy("t")
             assert list(json.loads(target.records(journal.TOPIC)[-1].value))[-1] == "room"
     code, said = copy("t")
@@ -612,8 +612,8 @@ def test_wrong_usage_is_refused(words: str, capsys: pytest.CaptureFixture[str]) 
 
 
 @given(st.lists(st.integers(0, 60), unique=True, min_size=1).map(sorted), st.integers(0, 61))
-def test_a_mark_gives_back_its_offsets(offsets: list[int], wanted: int) -> None:
-    mark = Mark(("t", "", 0), 0, "", "", 0, 0, 0, 0).after(0, offsets)
-    assert Mark.decode(mark.encode()) == mark
-    assert all(mark.covers(written, offsets[written:]) for written in range(len(offsets)))
-    assert min(mark.count_before(wanted), len(offsets)) == sum(offset < wanted for offset in offsets)
+def test_a_waypoint_gives_back_its_offsets(offsets: list[int], wanted: int) -> None:
+    waypoint = Waypoint(("t", "", 0), 0, "", "", 0, 0, 0, 0).after(0, offsets)
+    assert Waypoint.decode(waypoint.encode()) == waypoint
+    assert all(waypoint.covers(written, offsets[written:]) for written in range(len(offsets)))
+    assert min(waypoint.count_before(wanted), len(offsets)) == sum(offset < wanted for offset in offsets)

@@ -31,7 +31,7 @@ def carry_out(node: RaftNode) -> list[Message]:
             return sent
         sent += ready.messages
         if ready.must_persist:
-            node.persisted(ready.mark, 0.0)
+            node.persisted(ready.receipt, 0.0)
     raise AssertionError("the node finds no rest")
 
 

@@ -38,7 +38,7 @@ def test_a_learner_gets_no_entries_until_the_leader_has_synced_its_addition() ->
     assert ready is not None
     assert ready.entries
     assert not says_what_follows(ready)
-    node.persisted(ready.mark, 0.0)
+    node.persisted(ready.receipt, 0.0)
     ready = node.ready(0.0)
     assert ready is not None
     assert says_what_follows(ready)

@@ -61,7 +61,7 @@ class Group:
         while readies := [(node, ready) for node in self.nodes.values() if (ready := node.ready(self.now_s))]:
             for node, ready in readies:
                 if ready.must_persist:
-                    node.persisted(ready.mark, self.now_s)
+                    node.persisted(ready.receipt, self.now_s)
                 for message in (*ready.messages, *ready.messages_after):
                     if not self.is_lost(message):
                         self.nodes[message.to].step(message, self.now_s)

@@ -223,7 +223,7 @@ def test_the_first_heartbeat_of_a_term_is_answered_after_the_term_is_synced() ->
 
     ready = driver.node.ready(0.0)
     assert (len(ready.messages), len(ready.messages_after)) == (0, 1)
-    assert ready.mark == (0, 0, HardState(2))
+    assert ready.receipt == (0, 0, HardState(2))
 
 
 def test_the_sync_of_a_replaced_entry_does_not_count_for_its_replacement() -> None:
@@ -232,7 +232,7 @@ def test_the_sync_of_a_replaced_entry_does_not_count_for_its_replacement() -> No
     slow = driver.node.ready(0.0)
     driver.receive(AppendRequest, 3, term=2, entries=(Entry(1, 2, b"other"),), commit=1)
 
-    driver.node.persisted(slow.mark, 0.0)
+    driver.node.persisted(slow.receipt, 0.0)
 
     assert not driver.node.ready(0.0).committed
 
@@ -257,7 +257,7 @@ def test_a_snapshot_replaces_the_log_the_members_and_unsent_acknowledgements() -
 
     ready = driver.node.ready(0.0)
     assert ready.must_persist
-    assert ready.mark == (9, 1, None)
+    assert ready.receipt == (9, 1, None)
     assert [type(each) for each in ready.messages_after] == [SnapshotResponse]
     assert (driver.node.commit, driver.node.configuration) == (9, members(1, 2))
 
@@ -370,7 +370,7 @@ def test_all_entries_after_a_slowly_synced_snapshot_are_applied() -> None:
     slow = driver.node.ready(0.0)
     assert not slow.committed
 
-    driver.node.persisted(slow.mark, 0.0)
+    driver.node.persisted(slow.receipt, 0.0)
 
     assert driver.node.ready(0.0).committed == entries
 

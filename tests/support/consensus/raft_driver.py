@@ -78,7 +78,7 @@ class RaftDriver:
         """Sync everything, and return the messages that the node sends."""
         sent: list[Message] = []
         while ready := self.node.ready(self.now_s):
-            self.node.persisted(ready.mark, self.now_s)
+            self.node.persisted(ready.receipt, self.now_s)
             self.reads += ready.reads
             sent += ready.messages + ready.messages_after
         return sent

@@ -229,8 +229,8 @@ class World:
             self.events.append(f"{node_id} has installed the snapshot up to entry {gathered.snapshot.last_index}")
         if gathered.entries:
             machine.disk.append(gathered.entries)
-        for mark in gathered.marks:
-            core.persisted(mark, self.now_s)
+        for receipt in gathered.receipts:
+            core.persisted(receipt, self.now_s)
             self._observe(node_id)
         for message in gathered.messages:
             self._send(message)

@@ -3,7 +3,7 @@
     PYTHONPATH=tests python -m support.releases.released_tests [PYTEST ARGUMENTS]
 
 A change can edit today's tests until they pass, but not those. The exceptions are listed in
-``tests/releases/changed_tests.toml``.
+``tests/releases/changed_tests.toml``, and the private names that have changed since in ``renamed.toml`` beside it.
 """
 
 import os
@@ -27,9 +27,21 @@ TIME_LIMIT_PATCHES = (
 """These files name the node's private time limits, and assert nothing about behaviour. So today's are used."""
 
 
+def listed(name: str, release: str) -> dict[str, str]:
+    return tomllib.loads((ROOT / "tests" / "releases" / name).read_text("utf-8")).get(release, {})
+
+
+def rename(tests: Path, renamed: dict[str, str]) -> None:
+    for test in tests.rglob("*.py"):
+        text = test.read_text("utf-8")
+        for old, new in renamed.items():
+            text = text.replace(old, new)
+        test.write_text(text, "utf-8")
+
+
 def main(arguments: list[str]) -> int:
     release = last_release()
-    changed = tomllib.loads((ROOT / "tests" / "releases" / "changed_tests.toml").read_text("utf-8")).get(release, {})
+    changed = listed("changed_tests.toml", release)
     for test, reason in changed.items():
         print(f"left out: {test}: {reason}", flush=True)
 
@@ -39,6 +51,7 @@ def main(arguments: list[str]) -> int:
         for name in SOURCE_FOLDERS:
             shutil.rmtree(Path(folder, name))
             Path(folder, name).symlink_to(ROOT / name)
+        rename(Path(folder, "tests"), listed("renamed.toml", release))
         for name in TIME_LIMIT_PATCHES:
             shutil.copy(ROOT / name, Path(folder, name))
 

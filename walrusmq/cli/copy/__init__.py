@@ -5,7 +5,7 @@
 - `topics` creates the target's topics, with their settings.
 - `partitions` copies the records of a partition, and finds out how far an earlier run got.
 - `keys` finds keys whose tombstones the source has removed before they could be copied.
-- `marks` say which source offset each copied record had. `journal` keeps them in a topic of the target.
+- `waypoints` say which source offset each copied record had. `journal` keeps them in a topic of the target.
 - `groups` translates committed offsets.
 - `schemas` copies a schema registry, with its ids.
 - `progress` tells the user.

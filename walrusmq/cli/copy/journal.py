@@ -1,7 +1,7 @@
 """The journal of ``walrusmq copy``: a topic on the target that stores the progress of all copies into that cluster.
 
-Its records are *marks* (see ``marks``), which map source offsets to target offsets. A *run* is one execution of the
-command.
+Its records are *waypoints* (see ``waypoints``), which map source offsets to target offsets. A *run* is one execution of
+the command.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from bisect import bisect_right
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, replace
 
-from walrusmq.cli.copy.marks import Key, Mark
 from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.waypoints import Key, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.consumer.isolation import READ_UNCOMMITTED
 from walrusmq.client.encoding import NO_HEADERS, encode_batch
@@ -30,7 +30,7 @@ WHERE = TopicPartition(TOPIC, 0)
 SETTINGS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 LOST = f"{TOPIC} was deleted on the target during the copy: delete the copied topics there to start again"
 MAX_BOOKMARKS = 256
-"""The size of the sparse index of a partition's marks. Other marks are found by scanning from the nearest entry."""
+"""The size of the sparse index of a partition's waypoints. Others are found by scanning from the nearest entry."""
 LEASE_S = 2.0
 """A run may write for this long after it last checked that no other run has taken over."""
 TAKEOVER_S = 3.0
@@ -39,28 +39,28 @@ MAX_RENEWALS = 10
 
 
 class Chain:
-    """One partition's marks in memory: the last mark, and a sparse index into the journal for the earlier marks."""
+    """One partition's waypoints in memory: the last one, and a sparse index into the journal for the others."""
 
-    def __init__(self, first: Mark, offset: int) -> None:
+    def __init__(self, first: Waypoint, offset: int) -> None:
         self.last = first
         self.last_offset = offset
         self._bookmarks = [(first.source_offset, offset)]
         self._spacing = 1
 
-    def add(self, mark: Mark, offset: int) -> None:
-        """Add the next mark, which is at ``offset`` in the journal."""
-        self.last = mark
+    def add(self, waypoint: Waypoint, offset: int) -> None:
+        """Add the next waypoint, which is at ``offset`` in the journal."""
+        self.last = waypoint
         self.last_offset = offset
-        if mark.number % self._spacing == 0:
-            self._bookmarks.append((mark.source_offset, offset))
+        if waypoint.number % self._spacing == 0:
+            self._bookmarks.append((waypoint.source_offset, offset))
         if len(self._bookmarks) > MAX_BOOKMARKS:
             self._bookmarks = self._bookmarks[::2]
             self._spacing = 2 * self._spacing
 
     def where_to_look(self, source_offset: int) -> tuple[int, int]:
-        """The range of journal offsets that holds the mark covering ``source_offset`` and the mark after it.
+        """The range of journal offsets that holds the waypoint covering ``source_offset`` and the waypoint after it.
 
-        The range begins with a mark of this partition.
+        The range begins with a waypoint of this partition.
         """
         at = max(bisect_right(self._bookmarks, source_offset, key=lambda bookmark: bookmark[0]), 1)
         last = self._bookmarks[at][1] if at < len(self._bookmarks) else self.last_offset
@@ -69,31 +69,31 @@ class Chain:
 
 @dataclass(slots=True)
 class _Search:
-    """Scans a range of the journal for the mark that covers a source offset, and for the mark after it."""
+    """Scans a range of the journal for the waypoint that covers a source offset, and for the waypoint after it."""
 
     source_offset: int
     first: int
     end: int
-    best: Mark | None = None
-    following: Mark | None = None
+    best: Waypoint | None = None
+    following: Waypoint | None = None
 
-    def consider(self, mark: Mark, offset: int) -> None:
-        is_next = self.best is not None and mark.number == self.best.number + 1
-        if offset == self.first or (is_next and mark.source_offset <= self.source_offset):
-            self.best = mark
+    def consider(self, waypoint: Waypoint, offset: int) -> None:
+        is_next = self.best is not None and waypoint.number == self.best.number + 1
+        if offset == self.first or (is_next and waypoint.source_offset <= self.source_offset):
+            self.best = waypoint
         elif is_next:
             self.end = offset
-            self.following = mark
+            self.following = waypoint
 
 
 class Journal:
-    """Writes marks to the journal, reads them back, and uses them to translate offsets.
+    """Writes waypoints to the journal, reads them back, and uses them to translate offsets.
 
-    A mark is valid only if its number directly follows that of the partition's last valid mark. Duplicate and late
-    marks are therefore ignored.
+    A waypoint is valid only if its number directly follows that of the partition's last valid waypoint. Duplicate and
+    late waypoints are therefore ignored.
 
-    The journal also fences concurrent runs. A partition belongs to the run that wrote its last mark, and a run stops
-    when it sees another run's mark for one of its partitions.
+    The journal also fences concurrent runs. A partition belongs to the run that wrote its last waypoint, and a run
+    stops when it sees another run's waypoint for one of its partitions.
     """
 
     def __init__(self, target: Side) -> None:
@@ -107,7 +107,7 @@ class Journal:
         self.exists = False
 
     async def open(self) -> None:
-        """Read the marks of earlier runs."""
+        """Read the waypoints of earlier runs."""
         try:
             await self._target.call(self._target.describe_topics(TOPIC))
         except SideFailed as failure:
@@ -131,11 +131,11 @@ class Journal:
         self.exists = True
 
     def claim(self, key: Key) -> None:
-        """From now on, it is an error if another run adds a mark for this partition."""
+        """From now on, it is an error if another run adds a waypoint for this partition."""
         self._claimed.add(key)
 
     async def catch_up(self) -> None:
-        """Read the marks that have been added."""
+        """Read the waypoints that have been added."""
         async with self._lock:
             await self._read_all()
 
@@ -157,10 +157,10 @@ class Journal:
     def _has_lease(self) -> bool:
         return all(now_s - seen_s < LEASE_S for now_s, seen_s in zip(_clocks_s(), self._seen_s, strict=True))
 
-    async def add(self, mark: Mark) -> None:
-        """Store a mark. It is ignored if a delayed earlier attempt has already stored a mark with the same number."""
-        mark = replace(mark, run=self.run)
-        batch = encode_batch([time.time_ns() // 1_000_000, None, mark.encode(), NO_HEADERS], Codec.LZ4, -1, -1, -1)
+    async def add(self, waypoint: Waypoint) -> None:
+        """Store a waypoint. It is ignored if a delayed earlier attempt has already stored one with the same number."""
+        waypoint = replace(waypoint, run=self.run)
+        batch = encode_batch([time.time_ns() // 1_000_000, None, waypoint.encode(), NO_HEADERS], Codec.LZ4, -1, -1, -1)
         known_end = self._end
         offset = await self._target.retried(f"writing to {TOPIC}", lambda: self._target.produce(WHERE, batch))
         if offset < known_end:
@@ -168,32 +168,32 @@ class Journal:
         async with self._lock:
             await self._read_to(offset)
             if self._end == offset:
-                self._apply(mark, offset)
+                self._apply(waypoint, offset)
 
     async def _read_to(self, end: int) -> None:
-        async for offset, mark in self._marks(self._end, end):
-            self._apply(mark, offset)
+        async for offset, waypoint in self._waypoints(self._end, end):
+            self._apply(waypoint, offset)
         self._end = max(self._end, end)
 
-    def _apply(self, mark: Mark, offset: int) -> None:
-        chain = self.chains.get(mark.key)
-        if mark.number == (0 if chain is None else chain.last.number + 1):
-            if mark.key in self._claimed and mark.run != self.run:
-                raise Failed(f"another `walrusmq copy` is writing to {mark.key[0]} on the target: let one finish")
+    def _apply(self, waypoint: Waypoint, offset: int) -> None:
+        chain = self.chains.get(waypoint.key)
+        if waypoint.number == (0 if chain is None else chain.last.number + 1):
+            if waypoint.key in self._claimed and waypoint.run != self.run:
+                raise Failed(f"another `walrusmq copy` is writing to {waypoint.key[0]} on the target: let one finish")
             if chain is None:
-                self.chains[mark.key] = Chain(mark, offset)
+                self.chains[waypoint.key] = Chain(waypoint, offset)
             else:
-                chain.add(mark, offset)
+                chain.add(waypoint, offset)
         self._end = offset + 1
 
-    async def _marks(self, start: int, end: int) -> AsyncIterator[tuple[int, Mark]]:
+    async def _waypoints(self, start: int, end: int) -> AsyncIterator[tuple[int, Waypoint]]:
         async for _, batch in self._target.batches(WHERE, NO_TOPIC_ID, start, end, READ_UNCOMMITTED):
             if batch is None:
                 continue
 
             for record in self._target.records_in(WHERE, batch):
                 try:
-                    yield record.offset, Mark.decode(record.value)
+                    yield record.offset, Waypoint.decode(record.value)
                 except ValueError:
                     raise Failed(
                         f"{TOPIC} on the target has a record at offset {record.offset} that this version of "
@@ -203,7 +203,8 @@ class Journal:
     async def translate(self, places: Iterable[tuple[Key, int]]) -> dict[tuple[Key, int], int]:
         """For each partition and source offset, the target's offset of the first copied record at or after it.
 
-        A mark applies only up to the next mark. For the last mark, the caller must cap the result at the target's end.
+        A waypoint applies only up to the next waypoint. For the last waypoint, the caller must cap the result at the
+        target's end.
         """
         found = {}
         searches = dict[Key, list[_Search]]()
@@ -215,10 +216,10 @@ class Journal:
                 searches.setdefault(key, []).append(_Search(source_offset, *chain.where_to_look(source_offset)))
 
         for start, end in joined([(search.first, search.end) for some in searches.values() for search in some]):
-            async for offset, mark in self._marks(start, end):
-                for search in searches.get(mark.key, ()):
+            async for offset, waypoint in self._waypoints(start, end):
+                for search in searches.get(waypoint.key, ()):
                     if search.first <= offset < search.end:
-                        search.consider(mark, offset)
+                        search.consider(waypoint, offset)
 
         for key, some in searches.items():
             for search in some:

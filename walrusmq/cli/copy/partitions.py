@@ -1,12 +1,12 @@
 """Copies the records of one partition exactly once, for ``walrusmq copy``.
 
-Before it writes, a run (one execution of the command) stores a *mark* in the journal: a plan of the next records. All
-runs use the producer id in the partition's marks, and continue its sequence numbers. The batch headers on the target
-therefore show how far the copy has got, and which batches another producer wrote. The broker also rejects a duplicate
-of a killed run's last batch.
+Before it writes, a run (one execution of the command) stores a *waypoint* in the journal: a plan of the next records.
+All runs use the producer id in the partition's waypoints, and continue its sequence numbers. The batch headers on the
+target therefore show how far the copy has got, and which batches another producer wrote. The broker also rejects a
+duplicate of a killed run's last batch.
 
 Brokers eventually forget producers, so sequence numbers alone can't fence concurrent runs. A run therefore only writes
-under its own mark, and while it holds the journal's lease.
+under its own waypoint, and while it holds the journal's lease.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.copy.journal import Journal
 from walrusmq.cli.copy.keys import deleted_keys
-from walrusmq.cli.copy.marks import Key, Mark
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.waypoints import Key, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.offset_queries import find_gaps
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 MAX_BATCH_BYTES = 512 << 10
 """The size limit of a batch before compression. A batch that the target rejects as too large is split in half."""
 MAX_BATCH_RECORDS = 5_000
-"""This also limits the size of a mark."""
-MAX_BYTES_PER_MARK = 64 << 20
+"""This also limits the size of a waypoint."""
+MAX_BYTES_PER_WAYPOINT = 64 << 20
 """A run that resumes reads up to this much of each partition."""
 TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
 IN_THE_WAY = {
@@ -54,7 +54,7 @@ The source may hold old records that break its topic's current settings, which t
 """
 START_AGAIN = "delete the topic on the target to copy it again"
 SPOILT = "spoilt"
-"""Stored as `Mark.origin` when a target partition has wrong records, and must be deleted and copied again."""
+"""Stored as `Waypoint.origin` when a target partition has wrong records, and must be deleted and copied again."""
 
 
 def spoilt_in_words(where: TopicPartition) -> str:
@@ -63,7 +63,7 @@ def spoilt_in_words(where: TopicPartition) -> str:
 
 
 class PartitionCopy:
-    """Copies one partition. No batch is sent before the journal has a mark that plans its records."""
+    """Copies one partition. No batch is sent before the journal has a waypoint that plans its records."""
 
     def __init__(
         self, topic: TopicPair, number: int, source: Side, target: Side, journal: Journal, progress: CopyProgress
@@ -77,68 +77,69 @@ class PartitionCopy:
         self._progress = progress
         self._reached = 0
         self._read_to = 0
-        self._bytes_since_mark = 0
+        self._bytes_since_waypoint = 0
         self._batch_bytes = MAX_BATCH_BYTES
         self._has_missed_offsets = False
         self._is_repairing = False
         self._may_get_late_batch = False
 
     @property
-    def _mark(self) -> Mark:
+    def _waypoint(self) -> Waypoint:
         return self._journal.chains[self.key].last
 
     @property
     def target_end(self) -> int:
         """The offset after the last record that is known to have arrived."""
-        return max(self._reached, self._mark.target_offset)
+        return max(self._reached, self._waypoint.target_offset)
 
     @property
     def _written(self) -> int:
-        return self.target_end - self._mark.target_offset
+        return self.target_end - self._waypoint.target_offset
 
     @property
     def position(self) -> int:
         """All records before this source offset have been copied."""
-        return max(self._read_to, self._mark.source_after(self._written))
+        return max(self._read_to, self._waypoint.source_after(self._written))
 
     @property
     def hole(self) -> tuple[int, ...]:
-        """See `Mark.hole`."""
-        return self._mark.hole
+        """See `Waypoint.hole`."""
+        return self._waypoint.hole
 
     @property
     def has_unchecked_keys(self) -> bool:
         """Whether a tombstone may have been missed."""
-        return self._has_missed_offsets or self._mark.has_unchecked_keys
+        return self._has_missed_offsets or self._waypoint.has_unchecked_keys
 
     async def take_over(self) -> bool:
         """Fence an unfinished earlier run, and return whether there was one.
 
         The caller must then wait for the earlier run's lease to expire.
 
-        The new mark repeats that run's plan, so a batch that is still in flight remains valid.
+        The new waypoint repeats that run's plan, so a batch that is still in flight remains valid.
         """
-        if not self._mark.room or self._mark.run == self._journal.run:
+        if not self._waypoint.room or self._waypoint.run == self._journal.run:
             return False
-        await self._journal.add(replace(self._mark, number=self._mark.number + 1))
+        await self._journal.add(replace(self._waypoint, number=self._waypoint.number + 1))
         self._may_get_late_batch = True
         return True
 
-    async def _add_mark(self, offsets: list[int], **changes: Any) -> None:
-        """Store a mark that plans these source offsets.
+    async def _add_waypoint(self, offsets: list[int], **changes: Any) -> None:
+        """Store a waypoint that plans these source offsets.
 
-        The journal ignores it if a delayed mark with the same number arrives first, so callers must recheck `_mark`.
+        The journal ignores it if a delayed waypoint with the same number arrives first, so callers must recheck
+        `_waypoint`.
         """
-        mark = replace(self._mark.after(self._written, offsets), has_unchecked_keys=self.has_unchecked_keys)
-        await self._journal.add(replace(mark, **changes))
+        waypoint = replace(self._waypoint.after(self._written, offsets), has_unchecked_keys=self.has_unchecked_keys)
+        await self._journal.add(replace(waypoint, **changes))
 
     async def _skip_to(self, source_start: int) -> None:
-        """Skip records that the source has deleted. The gap is stored in a mark, so later runs report it too."""
+        """Skip records that the source has deleted. The gap is stored in a waypoint, so later runs report it too."""
         first = self.position
         self._has_missed_offsets = True
         self._progress.fail(self.hole_in_words(first, source_start))
-        while self._mark.source_offset < source_start:
-            await self._add_mark([], source_offset=source_start, hole=(first, source_start, self.target_end))
+        while self._waypoint.source_offset < source_start:
+            await self._add_waypoint([], source_offset=source_start, hole=(first, source_start, self.target_end))
 
     def hole_in_words(self, first: int, end: int) -> str:
         """A message that names the missing offsets, and says what to do."""
@@ -208,8 +209,8 @@ class PartitionCopy:
             self._progress.notify(
                 f"{self.where}: deleted {counted(deleted, 'key')} whose tombstones the source has removed"
             )
-        while self._mark.has_unchecked_keys or self._mark.is_repair:
-            await self._add_mark([], source_offset=self.position, has_unchecked_keys=False)
+        while self._waypoint.has_unchecked_keys or self._waypoint.is_repair:
+            await self._add_waypoint([], source_offset=self.position, has_unchecked_keys=False)
         self._has_missed_offsets = False
 
     async def _delete(self, keys: list[bytes]) -> None:
@@ -254,7 +255,7 @@ class PartitionCopy:
             for record in self._target.records_in(self.where, batch):
                 at = (record.offset - first) * FIELDS
                 if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
-                    await self._add_mark([], origin=SPOILT)
+                    await self._add_waypoint([], origin=SPOILT)
                     raise Failed(spoilt_in_words(self.where))
 
     async def _write_rest(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
@@ -296,17 +297,21 @@ class PartitionCopy:
         await self._write_rest(offsets[half:], records[half * FIELDS :], codec)
 
     async def _send(self, offsets: list[int], records: Unsent, codec: Codec) -> bool:
-        """Send a batch once. Returns whether the batch is where its mark expects it."""
-        while self._is_repairing and not (self._mark.is_repair and self._written + len(offsets) <= self._mark.room):
-            await self._add_mark([], source_offset=self.position, is_repair=True, room=len(offsets))
-        while not self._is_repairing and (
-            self._bytes_since_mark > MAX_BYTES_PER_MARK or not self._mark.covers(self._written, offsets)
+        """Send a batch once. Returns whether the batch is where its waypoint expects it."""
+        while self._is_repairing and not (
+            self._waypoint.is_repair and self._written + len(offsets) <= self._waypoint.room
         ):
-            await self._add_mark(offsets)
-            self._bytes_since_mark = 0
+            await self._add_waypoint([], source_offset=self.position, is_repair=True, room=len(offsets))
+        while not self._is_repairing and (
+            self._bytes_since_waypoint > MAX_BYTES_PER_WAYPOINT or not self._waypoint.covers(self._written, offsets)
+        ):
+            await self._add_waypoint(offsets)
+            self._bytes_since_waypoint = 0
 
-        batch = encode_batch(records, codec, self._mark.producer_id, 0, self._mark.sequence_after(self._written))
-        self._bytes_since_mark += len(batch)
+        batch = encode_batch(
+            records, codec, self._waypoint.producer_id, 0, self._waypoint.sequence_after(self._written)
+        )
+        self._bytes_since_waypoint += len(batch)
 
         await self._target.connect(self.where)
         await self._journal.hold_lease()
@@ -319,23 +324,23 @@ class PartitionCopy:
         return True
 
     async def finish(self) -> None:
-        """Store a final mark that plans no records, so that the next run has nothing to check."""
-        if self._mark.room or self._read_to > self._mark.source_offset:
-            await self._add_mark([], source_offset=self.position)
+        """Store a final waypoint that plans no records, so that the next run has nothing to check."""
+        if self._waypoint.room or self._read_to > self._waypoint.source_offset:
+            await self._add_waypoint([], source_offset=self.position)
 
     async def check_target(self) -> None:
         """Find out how many records have arrived. Raises Failed if the target has foreign records, or has lost some."""
         start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
         end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
 
-        # Read the marks after the offsets: a mark is written before its batches, so none is missed.
+        # Read the waypoints after the offsets: a waypoint is written before its batches, so none is missed.
         await self._journal.catch_up()
         if end < self.target_end:
             raise self._lost()
 
         unseen = max(start, self.target_end)
         async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
-            if header.producer_id == self._mark.producer_id:
+            if header.producer_id == self._waypoint.producer_id:
                 await self._count(header)
             elif header.record_count:
                 raise Failed(
@@ -343,32 +348,36 @@ class PartitionCopy:
                     f"{header.base_offset} on: stop its producers, and {START_AGAIN}"
                 )
 
-        if end - self._mark.target_offset <= self._mark.room:  # retention or compaction has removed the last batches
+        if (
+            end - self._waypoint.target_offset <= self._waypoint.room
+        ):  # retention or compaction has removed the last batches
             self._reached = end
         else:
             await self._jump_to(end, None)
 
     async def _count(self, header: BatchHeader) -> None:
-        index = (header.base_sequence - self._mark.sequence) & MAX_SEQUENCE
-        if header.base_offset != self._mark.target_offset + index:
+        index = (header.base_sequence - self._waypoint.sequence) & MAX_SEQUENCE
+        if header.base_offset != self._waypoint.target_offset + index:
             await self._jump_to(header.base_offset, index)
         self._reached = header.last_offset + 1
 
     async def _jump_to(self, offset: int, index: int | None) -> None:
         """Go on after a gap in the target's offsets, such as after a restore.
 
-        ``index`` is the next record's position in the current mark's plan, or None if that is unknown.
+        ``index`` is the next record's position in the current waypoint's plan, or None if that is unknown.
         """
         gaps = (await self._target.call(find_gaps(self._target, [self.where.topic]))).get(self.where)
         gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
-        if gap_start is None or gap_start - self._mark.target_offset > self._mark.room:
+        if gap_start is None or gap_start - self._waypoint.target_offset > self._waypoint.room:
             raise Failed(f"{self.where} on the target has had records that this copy didn't write: {START_AGAIN}")
-        if gap_start < self.target_end or index not in (None, gap_start - self._mark.target_offset):
+        if gap_start < self.target_end or index not in (None, gap_start - self._waypoint.target_offset):
             raise self._lost()
         self._reached = gap_start
-        while self._mark.target_offset != offset:
-            planned = self._mark.source_offsets(self._written, min(MAX_BATCH_RECORDS, self._mark.room - self._written))
-            await self._add_mark(planned, target_offset=offset)
+        while self._waypoint.target_offset != offset:
+            planned = self._waypoint.source_offsets(
+                self._written, min(MAX_BATCH_RECORDS, self._waypoint.room - self._written)
+            )
+            await self._add_waypoint(planned, target_offset=offset)
 
     def _lost(self) -> Failed:
         return Failed(f"{self.where} on the target has lost records that were copied: {START_AGAIN}")

@@ -9,7 +9,6 @@ from collections.abc import Collection, Mapping
 
 from walrusmq.cli.copy import journal
 from walrusmq.cli.copy.groups import Groups, Offsets
-from walrusmq.cli.copy.marks import Mark
 from walrusmq.cli.copy.partitions import SPOILT, START_AGAIN, PartitionCopy, spoilt_in_words
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed, for_each
@@ -20,6 +19,7 @@ from walrusmq.cli.copy.topics import (
     copy_settings,
     create_or_grow_topic,
 )
+from walrusmq.cli.copy.waypoints import Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.admin.offset_queries import find_gaps
@@ -327,7 +327,7 @@ class Transfer:
                 self._producer_id = await self._target.new_producer_id()
             key = pair.key(where.partition)
             origin = self._origin(topic)
-            first_mark = Mark(
+            first_waypoint = Waypoint(
                 key=key,
                 number=0,
                 run="",
@@ -338,7 +338,7 @@ class Transfer:
                 sequence=0,
                 has_unchecked_keys=False,
             )
-            await self._journal.add(first_mark)
+            await self._journal.add(first_waypoint)
 
         self.topics[name] = pair
         for number in range(partitions):

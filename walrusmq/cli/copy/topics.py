@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from walrusmq.cli.copy.marks import Key
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.waypoints import Key
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import Config, TopicDescription
 from walrusmq.protocol.error_codes import ErrorCode

@@ -36,8 +36,8 @@ from walrusmq.client.handlers import (
     check_handler,
 )
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.network.background_jobs import watched
 from walrusmq.client.network.cluster import Cluster, bounded
+from walrusmq.client.network.errands import watched
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records

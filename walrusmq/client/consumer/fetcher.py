@@ -18,10 +18,10 @@ from walrusmq.client.consumer.positions import NO_OFFSET, PARTITION_BYTES, Posit
 from walrusmq.client.consumer.preferred_replicas import PreferredReplicas
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.network.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.connection import Connection
+from walrusmq.client.network.errands import Errands, guarded
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, find_some_offsets
 from walrusmq.protocol.error_codes import ErrorCode
@@ -30,7 +30,7 @@ from walrusmq.runtime.text.plurals import counted
 
 LEADERS = -1
 OFFSETS = -2
-"""Keys for `BackgroundJobs`. Looking up offsets at node N has the key ``OFFSETS - N``, and connecting to it has N."""
+"""Keys for `Errands`. Looking up offsets at node N has the key ``OFFSETS - N``, and connecting to it has N."""
 FETCH = 1
 FETCHING = ("fetch", "fetch after a seek")
 """Fetches wait at the broker, so they use a separate connection to each leader. A seek may open a second one."""
@@ -92,7 +92,7 @@ class Fetcher:
         """The positions that the user has added or moved. They don't wait for a pending fetch to time out."""
         self._pending: dict[FetchSession, Connection] = {}
         """The connection of each request in flight."""
-        self._jobs = BackgroundJobs("consumer", self._schedule_pass, self.end)
+        self._errands = Errands[int]("consumer", self._schedule_pass, self.end)
         self._next_pass: asyncio.Handle | None = None
         self._safe_pass = guarded(self._run_pass, "consumer", self.end)
         self.wakeup = asyncio.Event()
@@ -183,14 +183,14 @@ class Fetcher:
         self.failure = why
         if self._next_pass is not None:
             self._next_pass.cancel()
-        self._jobs.cancel()
+        self._errands.cancel()
         self._preferred.close()
         self.notify()
 
     async def stop(self, why: BaseException) -> None:
-        """Stop fetching, and wait for all jobs to end."""
+        """Stop fetching, and wait for all errands to end."""
         self.end(why)
-        await self._jobs.stopped()
+        await self._errands.stopped()
 
     def notify(self) -> None:
         """Wake the tasks that are waiting for a change."""
@@ -287,9 +287,9 @@ class Fetcher:
 
         self._changed[position] = None
         if leader is None:
-            self._jobs.run(LEADERS, self._find_leaders)
+            self._errands.run(LEADERS, self._find_leaders)
         else:
-            self._jobs.run(OFFSETS - leader, partial(self._find_offsets, leader))
+            self._errands.run(OFFSETS - leader, partial(self._find_offsets, leader))
         return None
 
     def _leader(self, position: Position) -> int | None:
@@ -428,7 +428,7 @@ class Fetcher:
     def _send_fetch(self, node_id: int, session: FetchSession) -> None:
         connection = self._cluster.open_connection(node_id, _purpose_of(session))
         if connection is None:
-            self._jobs.run(node_id, lambda: self._connect(node_id, _purpose_of(session)))
+            self._errands.run(node_id, lambda: self._connect(node_id, _purpose_of(session)))
             return
         session.is_asking = True
         self._pending[session] = connection

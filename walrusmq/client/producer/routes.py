@@ -1,20 +1,22 @@
 """Finds the connection on which a producer's `Sender` can send each partition's queue of batches.
 
 A queue may first need an *identity* (the producer's id and epoch), its topic's metadata, a connection to its leader, or
-to be added to the transaction. A background *job* gets each of these.
+to be added to the transaction. An errand gets each of these.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from enum import Enum, auto
+from typing import NamedTuple
 
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.background_jobs import BackgroundJobs
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, Cluster
 from walrusmq.client.network.connection import Connection
+from walrusmq.client.network.errands import Errands
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.producer.accumulator import Accumulator, TopicQueue
 from walrusmq.client.producer.batch import PartitionQueue, ProducerIdentity
@@ -23,12 +25,6 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 
-IDENTITY = -1
-LEADERS = -2
-UPKEEP = -3
-RECHECK = -4
-TRANSACTION = -5
-"""Job keys. A job that connects to a node uses the node's id."""
 METADATA_AGE_S = 60.0
 """How often the producer checks its topics for new partitions."""
 MAX_IDLE_S = 300.0
@@ -47,8 +43,32 @@ BROKER = 4
 """The kind of resource in DescribeConfigs."""
 
 
+class Ask(Enum):
+    """An errand that asks the cluster for something."""
+
+    IDENTITY = auto()
+    """The producer's id and epoch."""
+    LEADERS = auto()
+    """The metadata of the topics whose records wait for it."""
+    TRANSACTION = auto()
+    """To add partitions to the transaction."""
+    UPKEEP = auto()
+    """All topics' metadata, from time to time."""
+    RECHECK = auto()
+    """Whether the partitions that keyless records avoid have a leader again."""
+
+
+class Connect(NamedTuple):
+    """An errand that connects to a node."""
+
+    node_id: int
+
+
+Errand = Ask | Connect
+
+
 class Routes:
-    """Finds the connection for each queue. Background jobs get what is missing, and then call ``changed``."""
+    """Finds the connection for each queue. Errands get what is missing, and then call ``changed``."""
 
     def __init__(
         self,
@@ -58,7 +78,7 @@ class Routes:
         changed: Callable[[], None],
         fail: Callable[[BaseException], None],
     ) -> None:
-        self.jobs = BackgroundJobs("producer", changed, fail, changed)
+        self.errands = Errands[Errand]("producer", changed, fail, changed)
         self.request_limits: dict[str, int] = {}
         """Each node's socket.request.max.bytes, by address. It is fetched only after the node has disconnected us."""
         self._accumulator = accumulator
@@ -72,41 +92,41 @@ class Routes:
         self._avoided: set[str] = set()
         """Topics in which keyless records have found a partition without a leader."""
 
-    def connection(self, queue: PartitionQueue) -> Connection | int:
-        """The connection to a queue's leader, or the job that gets what is missing."""
+    def connection(self, queue: PartitionQueue) -> Connection | Errand:
+        """The connection to a queue's leader, or the errand that gets what is missing."""
         if self._transactions is not None:
-            if (job := self._transaction_job(self._transactions, queue)) is not None:
-                return job
+            if (errand := self._transaction_errand(self._transactions, queue)) is not None:
+                return errand
         elif queue.identity is None:
             if self._accumulator.identity is None:
-                return IDENTITY
+                return Ask.IDENTITY
             queue.identity = self._accumulator.identity
             queue.sequence = 0
 
         leader = self._leader(queue)
         if leader is None:
-            return LEADERS
+            return Ask.LEADERS
 
         connection = self._cluster.open_connection(leader)
         if connection is None or connection.address in self._hung_up:
-            return leader
+            return Connect(leader)
         self._used[leader] = connection
         return connection
 
-    def _transaction_job(self, transactions: Transactions, queue: PartitionQueue) -> int | None:
-        """The job that a queue waits for before it can be part of the transaction."""
+    def _transaction_errand(self, transactions: Transactions, queue: PartitionQueue) -> Ask | None:
+        """The errand that a queue waits for before it can be part of the transaction."""
         transaction = transactions.current
         requests = transactions.requests
         if transaction is None or transaction.refusal is not None:
-            return TRANSACTION
+            return Ask.TRANSACTION
         if self._leader(queue) is None:
-            return LEADERS
+            return Ask.LEADERS
         if queue.identity is not requests.identity:
             queue.identity = requests.identity
             queue.sequence = 0
         transaction.is_known = True
         if requests.names_partitions and (queue.topic, queue.partition) not in transaction.partitions:
-            return TRANSACTION
+            return Ask.TRANSACTION
         return None
 
     async def _add_partitions(self) -> None:
@@ -137,30 +157,34 @@ class Routes:
         return leader
 
     def is_available(self, queue: PartitionQueue) -> bool:
-        """Whether a partition has a leader that seems reachable. If not, start a job that checks again."""
+        """Whether a partition has a leader that seems reachable. If not, start an errand that checks again."""
         leader = self._leader(queue)
         if leader is None:
             self._avoided.add(queue.topic)
-            self.run(RECHECK)
-        elif leader in self.jobs.problems:
-            self.run(leader)
-        return leader is not None and leader not in self.jobs.problems
+            self.run(Ask.RECHECK)
+            return False
 
-    def problem(self, job: int, topic: str) -> tuple[ClientError | None, bool]:
-        """Return the error that keeps a topic's records waiting for this job, and whether they must fail now."""
+        problems = self.errands.problems
+        if problems and Connect(leader) in problems:
+            self.run(Connect(leader))
+            return False
+        return True
+
+    def problem(self, errand: Errand, topic: str) -> tuple[ClientError | None, bool]:
+        """Return the error that keeps a topic's records waiting for this errand, and whether they must fail now."""
         if self._transactions is not None:
             if (transaction := self._transactions.current) is None:
                 return Closed("the producer is closed"), True
             if transaction.refusal is not None:
                 return transaction.refusal, True
 
-        problem = self.jobs.problems.get(job)
+        problem = self.errands.problems.get(errand)
         # The producer is still open, so Closed only means that the program has cancelled one of our tasks.
         if isinstance(problem, Closed):
             return None, False
 
-        # The job's error may be about another topic, so prefer this topic's own error.
-        if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):
+        # The errand's error may be about another topic, so prefer this topic's own error.
+        if errand is Ask.LEADERS and (problem is None or isinstance(problem, BrokerError)):
             own = self._accumulator.topics[topic].problem
             if problem is None or own is None:
                 return own, False
@@ -172,32 +196,32 @@ class Routes:
 
     def forget_final_problems(self) -> None:
         """Forget non-retriable errors, so that later records try again. A password or an ACL may be fixed by then."""
-        for job, problem in list(self.jobs.problems.items()):
+        for errand, problem in list(self.errands.problems.items()):
             if is_frozen(self._loop):
-                self.jobs.abandon(job)  # with a frozen clock, the job's backoff would never end
+                self.errands.abandon(errand)  # with a frozen clock, the errand's backoff would never end
             elif problem.is_retriable:
                 continue
-            del self.jobs.problems[job]
+            del self.errands.problems[errand]
 
     def record_hang_up(self, connection: Connection, request_bytes: int) -> None:
         """Remember that a node disconnected instead of responding, which may mean that the request was too large."""
         if request_bytes > SMALL_REQUEST_BYTES:
             self._hung_up.add(connection.address)
 
-    def run(self, job: int) -> None:
-        """Start a job, unless it is running."""
-        if job == IDENTITY:
-            self.jobs.run(job, self._init_producer_id)
-        elif job == LEADERS:
-            self.jobs.run(job, self._find_leaders)
-        elif job == TRANSACTION:
-            self.jobs.run(job, self._add_partitions)
-        elif job == UPKEEP:
-            self.jobs.run(job, self._refresh_periodically)
-        elif job == RECHECK:
-            self.jobs.run(job, self._recheck)
+    def run(self, errand: Errand) -> None:
+        """Start an errand, unless it is running."""
+        if isinstance(errand, Connect):
+            self.errands.run(errand, lambda: self._connect(errand.node_id))
+        elif errand is Ask.IDENTITY:
+            self.errands.run(errand, self._init_producer_id)
+        elif errand is Ask.LEADERS:
+            self.errands.run(errand, self._find_leaders)
+        elif errand is Ask.TRANSACTION:
+            self.errands.run(errand, self._add_partitions)
+        elif errand is Ask.UPKEEP:
+            self.errands.run(errand, self._refresh_periodically)
         else:
-            self.jobs.run(job, lambda: self._connect(job))
+            self.errands.run(errand, self._recheck)
 
     async def _init_producer_id(self) -> None:
         response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))

@@ -21,10 +21,10 @@ from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.consumer.outages import Outages
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Unreadable
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.background_jobs import BackgroundJobs, watched
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import SHARING, Cluster
 from walrusmq.client.network.connection import SILENCE_S
+from walrusmq.client.network.errands import Errands, watched
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.records import Record
 from walrusmq.client.share.member import HEARTBEATS, ShareMember
@@ -35,7 +35,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.timing.clock import perf_counter
 
 LEADERS = -1
-"""The `BackgroundJobs` key for looking up leaders. The key for connecting to a node is that node's id."""
+"""The `Errands` key for looking up leaders. The key for connecting to a node is that node's id."""
 MAX_WAIT_S = 0.25
 """How long a round of fetches waits for records. It is short, because a fetch holds up acknowledgements and closing."""
 MIN_WAIT_S = 0.02
@@ -117,7 +117,7 @@ class ShareFetcher:
         self._grouped_for: object = None
         """The assignment and the metadata for which `_grouped` holds. None if a partition was left out."""
 
-        self._jobs = BackgroundJobs("consumer", self.notify, self.end)
+        self._errands = Errands[int]("consumer", self.notify, self.end)
         self._tasks: set[asyncio.Task[None]] = set()
         self._fetching: asyncio.Task[None] | None = None
         self.wakeup = asyncio.Event()
@@ -261,7 +261,7 @@ class ShareFetcher:
                 self._drop(link, lost)
             if node_id not in self._links:
                 self.idle_s = 0
-                self._jobs.run(node_id, partial(self._connect, node_id))
+                self._errands.run(node_id, partial(self._connect, node_id))
         return self._grouped
 
     def _group_by_leader(self) -> Leaders:
@@ -276,7 +276,7 @@ class ShareFetcher:
             leader = None if where is None else self._cluster.metadata.leader(*where)
             if where is None or leader is None:
                 self.idle_s = 0
-                self._jobs.run(LEADERS, self._find_leaders)
+                self._errands.run(LEADERS, self._find_leaders)
             elif now >= self._retry_at.get(assigned, now):
                 leaders.setdefault(leader, Fetchable())[assigned] = where
 
@@ -489,10 +489,10 @@ class ShareFetcher:
         self.end(why)
         self._is_closed = True
         self._maintenance.cancel()
-        self._jobs.cancel()
+        self._errands.cancel()
         self._arrived.clear()
         try:
-            await self._jobs.stopped()
+            await self._errands.stopped()
             await asyncio.gather(*(self._close(link, why) for link in list(self._links.values())))
         finally:
             for link in list(self._links.values()):

@@ -29,50 +29,50 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-def run_into(future: Future[R], job: Callable[[], R]) -> None:
-    """Run a job, and give its result or its error to the future."""
+def run_into(future: Future[R], function: Callable[[], R]) -> None:
+    """Run a function, and give its result or its error to the future."""
     try:
-        future.set_result(job())
+        future.set_result(function())
     except BaseException as error:
         future.set_exception(error)
 
 
-class ThreadPerJob(ThreadPoolExecutor):
-    """An executor for requests to a registry and for rebalance callbacks, which starts a thread for each job.
+class ThreadPerFunction(ThreadPoolExecutor):
+    """An executor for requests to a registry and for rebalance callbacks, which starts a thread for each function.
 
     A real pool refuses work once the program is exiting, but clients still need to flush and close then.
-    Where Python starts no more threads either, a caller that waits for the client runs the job: see `lend_thread`.
+    Where Python starts no more threads either, a caller that waits for the client runs the function: see `lend_thread`.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self._lenders: list[deque[Callable[[], None]]] = []
-        """The jobs for each caller that lends its thread."""
+        """The functions for each caller that lends its thread."""
         self._lenders_lock = threading.Lock()
 
     def lend_thread(self, until: threading.Lock) -> None:
-        """Run jobs in this thread until the lock is free. A job in the loop's own thread couldn't call its client."""
-        jobs: deque[Callable[[], None]] = deque()
+        """Run functions in this thread until the lock is free. In the loop's thread, one couldn't call its client."""
+        functions: deque[Callable[[], None]] = deque()
         with self._lenders_lock:
-            self._lenders.append(jobs)
+            self._lenders.append(functions)
 
         try:
             while not until.acquire(timeout=LENDING_POLL_S):
-                if jobs:
-                    jobs.popleft()()
+                if functions:
+                    functions.popleft()()
         finally:
             with self._lenders_lock:
-                self._lenders = [other for other in self._lenders if other is not jobs]
+                self._lenders = [other for other in self._lenders if other is not functions]
 
-        while jobs:
-            jobs.popleft()()
+        while functions:
+            functions.popleft()()
 
-    def _run_without_new_thread(self, job: Callable[[], None]) -> None:
+    def _run_without_new_thread(self, function: Callable[[], None]) -> None:
         with self._lenders_lock:
             if self._lenders:
-                self._lenders[-1].append(job)
+                self._lenders[-1].append(function)
                 return
-        job()
+        function()
 
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
         future: Future[R] = Future()
@@ -137,7 +137,7 @@ class ClientThread(LoopThread):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._users = 1
-        self._jobs = ThreadPerJob()
+        self._functions = ThreadPerFunction()
         self._calls: set[Call[Any]] = set()
         self._is_stopped = False
 
@@ -164,7 +164,7 @@ class ClientThread(LoopThread):
 
     def _serve(self) -> None:
         self._by_loop[self.loop] = self
-        self.loop.set_default_executor(self._jobs)
+        self.loop.set_default_executor(self._functions)
         try:
             self._run_until_stopped()
         finally:
@@ -220,7 +220,7 @@ class ClientThread(LoopThread):
 
     def _wait_until_ended(self, call: Call[Any]) -> None:
         if is_exiting():
-            self._jobs.lend_thread(until=call.ended)
+            self._functions.lend_thread(until=call.ended)
         else:
             call.ended.acquire()
 

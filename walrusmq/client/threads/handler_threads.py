@@ -27,8 +27,8 @@ class HandlerThreads:
         self._caller = threading.current_thread()
 
         self._late_count = 0
-        self._late_jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        """At most one job for each late thread. None ends a thread."""
+        self._late_functions: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        """At most one function for each late thread. None ends a thread."""
 
     def submit(self, call: Callable[[], None]) -> Future[None]:
         """Run a call in a thread. Raises NoThread."""
@@ -45,7 +45,7 @@ class HandlerThreads:
         """End each thread once it is idle."""
         self._pool.shutdown(wait=not self.calls)
         for _ in range(self._late_count):
-            self._late_jobs.put(None)
+            self._late_functions.put(None)
 
     def _submit(self, call: Callable[[], None]) -> Future[None]:
         try:
@@ -58,17 +58,17 @@ class HandlerThreads:
             raise NoThread("the program is exiting, so the remaining records will come again: close the consumer first")
 
         if self._late_count < min(len(self.calls) + 1, self._count):
-            threading.Thread(target=self._run_late_jobs, name="walrusmq handler", daemon=True).start()
+            threading.Thread(target=self._run_late_functions, name="walrusmq handler", daemon=True).start()
             self._late_count += 1
 
         future: Future[None] = Future()
         future.set_running_or_notify_cancel()
-        self._late_jobs.put(partial(run_into, future, call))
+        self._late_functions.put(partial(run_into, future, call))
         return future
 
-    def _run_late_jobs(self) -> None:
-        for job in iter(self._late_jobs.get, None):
-            job()
+    def _run_late_functions(self) -> None:
+        for function in iter(self._late_functions.get, None):
+            function()
 
 
 def _has_lasting_thread() -> bool:

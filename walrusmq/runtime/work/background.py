@@ -40,7 +40,7 @@ PAUSE_S = 0.0002
 """How long it releases the GIL. Any shorter, and the waiting thread may not wake in time."""
 FAILURE_LINES = 10
 LINES_PER_CAUSE = 2
-"""The limits on one thread's lines about failed jobs. On a full disk, a job may fail for each partition."""
+"""The limits on one thread's lines about failed functions. On a full disk, a function may fail for each partition."""
 
 SHARE_S = 0.1
 """The granularity at which clients' thread time is compared."""
@@ -85,10 +85,11 @@ class Pace:
 
 
 class Background:
-    """One thread, started on first use, that runs jobs in order. Called on the event loop's thread.
+    """One thread, started on first use, that runs functions in order. Called on the event loop's thread.
 
-    Waking a thread costs more than most jobs do. So the jobs that have gathered share one wake-up of the thread, and
-    their outcomes share one of the loop. Each side clears its flag before it empties its queue, so none is missed.
+    Waking a thread costs more than most functions do. So the functions that have gathered share one wake-up of the
+    thread, and their outcomes share one of the loop. Each side clears its flag before it empties its queue, so none is
+    missed.
     """
 
     def __init__(self, name: str) -> None:
@@ -96,10 +97,10 @@ class Background:
         self._executor: ThreadPoolExecutor | None = None
         self._lines = LogBudget.summed(logger, "failed jobs", lines=FAILURE_LINES, per_source=LINES_PER_CAUSE)
         self.queued = self.finished = 0
-        """How many jobs were queued, and how many have ended. Only the background thread changes ``finished``."""
+        """How many functions were queued, and how many have ended. Only the background thread changes ``finished``."""
         self._futures: dict[int, asyncio.Future[Any]] = {}
-        """By the job's number, until its outcome is reported."""
-        self._jobs: deque[tuple[int, Callable[[], Any]]] = deque()
+        """By the function's number, until its outcome is reported."""
+        self._functions: deque[tuple[int, Callable[[], Any]]] = deque()
         self._outcomes: deque[tuple[int, Any, BaseException | None]] = deque()
         self._is_work_due = self._is_report_due = False
 
@@ -113,7 +114,7 @@ class Background:
         loop = asyncio.get_running_loop()
         self.queued += 1
         future = self._futures[self.queued] = loop.create_future()
-        self._jobs.append((self.queued, work))
+        self._functions.append((self.queued, work))
 
         if not self._is_work_due:
             self._is_work_due = True
@@ -127,8 +128,8 @@ class Background:
 
     def _work_off(self, loop: asyncio.AbstractEventLoop) -> None:
         self._is_work_due = False
-        while self._jobs:
-            self._do(*self._jobs.popleft())
+        while self._functions:
+            self._do(*self._functions.popleft())
             if loop.is_closed():
                 return
             if not self._is_report_due:
@@ -187,18 +188,18 @@ class Background:
 
 
 class BackgroundPool:
-    """A few `Background` threads, so that one disk flush can serve several syncs. Jobs with one key run in order."""
+    """A few `Background` threads, so that one disk flush can serve several syncs. Work with one key runs in order."""
 
     def __init__(self, name: str, threads: int) -> None:
         self._threads = [Background(name) for _ in range(threads)]
 
     def of(self, key: int) -> Background:
-        """The thread for all jobs with this key."""
+        """The thread for all functions with this key."""
         return self._threads[key % len(self._threads)]
 
     @property
     def finished(self) -> int:
-        """A number that grows whenever a job ends."""
+        """A number that grows whenever a function ends."""
         return sum(thread.finished for thread in self._threads)
 
     def drained(self) -> asyncio.Future[Any]:
@@ -216,7 +217,7 @@ class BackgroundPool:
 
 
 class FairThreads:
-    """Threads that clients share. Each client runs one job at a time, and the one with the least usage goes next.
+    """Threads that clients share. Each client runs one function at a time, and the one with the least usage goes next.
 
     So a busy client mostly delays itself. Called on the event loop's thread.
     """
@@ -234,7 +235,7 @@ class FairThreads:
         self._executor: ThreadPoolExecutor | None = None
 
     def run(self, client: Client, work: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
-        """Queue `work` after the client's earlier jobs. `done` gets its result or exception later, on the loop."""
+        """Queue `work` after the client's earlier functions. `done` gets its result or exception later, on the loop."""
         waiting = self._waiting.get(client)
         if waiting is None:
             waiting = self._waiting[client] = deque()

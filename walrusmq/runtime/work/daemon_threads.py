@@ -1,4 +1,4 @@
-"""Starts the threads of short jobs, also while the program is exiting."""
+"""Starts the threads of short functions, also while the program is exiting."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ def is_exiting() -> bool:
     return not threading.main_thread().is_alive()
 
 
-def try_to_start(job: Callable[[], None], name: str) -> bool:
-    """Run a job in a daemon thread. Raises RuntimeError if the process is out of threads.
+def try_to_start(function: Callable[[], None], name: str) -> bool:
+    """Run a function in a daemon thread. Raises RuntimeError if the process is out of threads.
 
     Early releases of Python 3.12 start no thread once the main thread has ended, and this returns False. Clients still
-    have to flush then, so the caller must run the job in another way.
+    have to flush then, so the caller must run the function in another way.
     """
     try:
-        threading.Thread(target=job, name=name, daemon=True).start()
+        threading.Thread(target=function, name=name, daemon=True).start()
     except RuntimeError:
         if not is_exiting():
             raise

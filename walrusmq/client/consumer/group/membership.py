@@ -19,10 +19,10 @@ from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reco
 from walrusmq.client.consumer.positions import GROUP
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
-from walrusmq.client.network.background_jobs import watched
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, NOT_THE_COORDINATOR, Cluster
+from walrusmq.client.network.errands import watched
 from walrusmq.client.network.frozen_clock import ADVICE, cannot_wait, is_frozen
 from walrusmq.client.offsets.committed import fetch_some_committed
 from walrusmq.protocol.error_codes import ErrorCode
@@ -200,7 +200,7 @@ class Group:
         self._reader.is_rebalancing = True
         self._must_join.set()
 
-    def _record_or_raise(self, job: str, error: ClientError) -> None:
+    def _record_or_raise(self, activity: str, error: ClientError) -> None:
         """Record a retriable error as an outage, and raise any other error.
 
         Once the member has joined, even a failed authentication is retried, because the same credentials have worked
@@ -208,9 +208,9 @@ class Group:
         """
         if not may_pass(error) and not (self._has_joined and isinstance(error, ConnectError)):
             raise error
-        if job not in self._outages:
+        if activity not in self._outages:
             log.warning("group %s: %s; trying again", self.member.group, error)
-        self._outages.record(job, error)
+        self._outages.record(activity, error)
         if is_frozen(asyncio.get_running_loop()):
             raise cannot_wait(error)
 

@@ -1,11 +1,14 @@
-"""Runs a client's background work, such as connecting to a node, and makes sure that its errors are reported."""
+"""Runs a client's background work, and makes sure that its errors are reported.
+
+An *errand* is a piece of such work that gets something for the client, such as metadata or a connection to a node.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from walrusmq.client.errors import ClientError, Closed
 from walrusmq.runtime.work.tasks import start_task
@@ -13,14 +16,16 @@ from walrusmq.runtime.work.tasks import start_task
 PAUSE_S = 0.1
 """The delay after a failure."""
 
+Key = TypeVar("Key")
+
 log = logging.getLogger("walrusmq.client")
 
 
-class BackgroundJobs:
-    """Runs jobs concurrently, so that an unreachable node doesn't block the others.
+class Errands(Generic[Key]):
+    """Runs errands concurrently, so that an unreachable node doesn't block the others.
 
-    Each job has a number, and only one job with that number runs at a time. ``whose`` names the client in the log.
-    ``then`` is called after each job, and starts the job again if necessary. ``on_problem`` is called after a
+    Each errand has a key, and only one errand with that key runs at a time. ``whose`` names the client in the log.
+    ``then`` is called after each errand, and starts the errand again if necessary. ``on_problem`` is called after a
     ClientError. Any other error is a bug in the client, and is passed to ``fail``.
     """
 
@@ -31,31 +36,31 @@ class BackgroundJobs:
         fail: Callable[[BaseException], None],
         on_problem: Callable[[], None] = lambda: None,
     ) -> None:
-        self.problems: dict[int, ClientError] = {}
-        """Each job's last error, kept until the job succeeds. The most recent comes last."""
+        self.problems: dict[Key, ClientError] = {}
+        """Each errand's last error, kept until the errand succeeds. The most recent comes last."""
         self._whose = whose
         self._then = then
         self._fail = fail
         self._on_problem = on_problem
-        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._tasks: dict[Key, asyncio.Task[None]] = {}
 
-    def run(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
-        """Start a job, unless it is already running."""
+    def run(self, errand: Key, work: Callable[[], Awaitable[object]]) -> None:
+        """Start an errand, unless it is already running."""
         # A task that is cancelled before it starts never removes itself from the table.
-        if job not in self._tasks or self._tasks[job].done():
-            self._tasks[job] = start_task(self._do(job, work))
+        if errand not in self._tasks or self._tasks[errand].done():
+            self._tasks[errand] = start_task(self._do(errand, work))
 
-    async def _do(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
+    async def _do(self, errand: Key, work: Callable[[], Awaitable[object]]) -> None:
         task = asyncio.current_task()
         try:
             await work()
-            if self.problems.pop(job, None):
+            if self.problems.pop(errand, None):
                 log.info("the %s has recovered", self._whose)
         except ClientError as error:
-            if job not in self.problems:
+            if errand not in self.problems:
                 log.warning("the %s has to wait: %s", self._whose, error)
-            self.problems.pop(job, None)  # so that it moves to the end
-            self.problems[job] = error
+            self.problems.pop(errand, None)  # so that it moves to the end
+            self.problems[errand] = error
             self._on_problem()
             await asyncio.sleep(PAUSE_S)
         except Exception as error:
@@ -63,23 +68,23 @@ class BackgroundJobs:
             self._fail(error)
             return
         finally:
-            if self._tasks.get(job) is task:
-                del self._tasks[job]
+            if self._tasks.get(errand) is task:
+                del self._tasks[errand]
 
         self._then()
 
-    def abandon(self, job: int) -> None:
-        """Stop one job, so that it can be started again at once."""
-        if (task := self._tasks.pop(job, None)) is not None:
+    def abandon(self, errand: Key) -> None:
+        """Stop one errand, so that it can be started again at once."""
+        if (task := self._tasks.pop(errand, None)) is not None:
             task.cancel()
 
     def cancel(self) -> None:
-        """Stop all jobs."""
+        """Stop all errands."""
         for task in self._tasks.values():
             task.cancel()
 
     async def stopped(self) -> None:
-        """Wait until all jobs have stopped."""
+        """Wait until all errands have stopped."""
         if running := [task for task in self._tasks.values() if not task.done()]:
             await asyncio.wait(running)
 

@@ -1,4 +1,4 @@
-"""The checkpoints of ``walrusmq copy``, called *marks*. They map copied records to their source offsets. No I/O."""
+"""The *waypoints* of ``walrusmq copy``, which map copied records to their source offsets. No I/O."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from walrusmq.protocol.records.header import MAX_SEQUENCE
 
 FORMAT = 1
 MAX_RECORDS = 100_000
-"""The most records that one mark covers. This bounds the work of resuming, which scans from the last mark."""
+"""The most records that one waypoint covers. This bounds the work of resuming, which scans from the last waypoint."""
 
 Key = tuple[str, str, int]
 """A partition of the target: its topic's name and id, and its number."""
 
 
 @dataclass(slots=True, frozen=True)
-class Mark:
+class Waypoint:
     """A plan that says which source records are written to a target partition, starting at ``target_offset``.
 
-    The plan applies until the partition's next mark.
+    The plan applies until the partition's next waypoint.
 
-    A mark is stored before its records are written. Only the target partition itself shows how many have arrived.
+    A waypoint is stored before its records are written. Only the target partition itself shows how many have arrived.
     """
 
     key: Key
     number: int
-    """The partition's marks are numbered from 0. Of two with the same number, the first one counts."""
+    """The partition's waypoints are numbered from 0. Of two with the same number, the first one counts."""
     run: str
     """Which run of the command wrote it."""
     origin: str
@@ -41,13 +41,13 @@ class Mark:
     steps: tuple[int, ...] = (0,)
     """Alternating counts of source offsets to skip and to copy. All offsets after the last skip are copied."""
     room: int = 0
-    """How many records may be written under this mark. It is 0 in the last mark of a finished run."""
+    """How many records may be written under this waypoint. It is 0 in the last waypoint of a finished run."""
     is_repair: bool = False
     """Whether the records are recreated tombstones that the source has removed. They have no source offsets."""
     has_unchecked_keys: bool = True
     """Whether source offsets were skipped since the keys were last compared, so that tombstones may be missing.
 
-    It defaults to true for the marks of earlier versions, which lack this field.
+    It defaults to true for the waypoints of earlier versions, which lack this field.
     """
     hole: tuple[int, ...] = ()
     """The latest range that the source deleted before it was copied: (source start, source end, target offset)."""
@@ -57,7 +57,7 @@ class Mark:
         return json.dumps({"format": FORMAT, **asdict(self)}, separators=(",", ":")).encode()
 
     @classmethod
-    def decode(cls, value: bytes | None) -> Mark:
+    def decode(cls, value: bytes | None) -> Waypoint:
         """Parse the value of a journal record. Raises ValueError."""
         try:
             fields = json.loads(value or b"")
@@ -65,17 +65,24 @@ class Mark:
             name, topic_id, partition = fields.pop("key")
             steps = tuple(fields.pop("steps"))
             hole = tuple(fields.pop("hole", ()))
-            mark = cls(key=(name, topic_id, partition), steps=steps, hole=hole, **fields)
+            waypoint = cls(key=(name, topic_id, partition), steps=steps, hole=hole, **fields)
         except (TypeError, KeyError, AttributeError, RecursionError) as error:
-            raise ValueError("not a mark") from error
+            raise ValueError("not a waypoint") from error
 
-        numbers = partition, mark.number, mark.source_offset, mark.target_offset, mark.producer_id, mark.sequence
-        has_numbers = all(type(number) is int and number >= 0 for number in (*numbers, mark.room, *steps, *hole))
+        numbers = (
+            partition,
+            waypoint.number,
+            waypoint.source_offset,
+            waypoint.target_offset,
+            waypoint.producer_id,
+            waypoint.sequence,
+        )
+        has_numbers = all(type(number) is int and number >= 0 for number in (*numbers, waypoint.room, *steps, *hole))
         has_lengths = len(hole) in (0, 3) and len(steps) % 2 == 1
         has_names = type(name) is str and type(topic_id) is str
         if not (is_known and has_numbers and has_lengths and has_names):
-            raise ValueError("not a mark")
-        return mark
+            raise ValueError("not a waypoint")
+        return waypoint
 
     def _runs(self) -> Iterator[range]:
         offset = self.source_offset
@@ -96,7 +103,7 @@ class Mark:
         return offsets
 
     def source_after(self, written: int) -> int:
-        """The source offset at which to continue after ``written`` records of this mark."""
+        """The source offset at which to continue after ``written`` records of this waypoint."""
         return self.source_offsets(written - 1, 1)[0] + 1 if written and not self.is_repair else self.source_offset
 
     def sequence_after(self, written: int) -> int:
@@ -110,11 +117,11 @@ class Mark:
         return sum(min(max(source_offset - run.start, 0), len(run)) for run in self._runs())
 
     def covers(self, written: int, offsets: list[int]) -> bool:
-        """Whether ``offsets`` are the next source offsets in this plan. Without gaps, one mark covers many batches."""
+        """Whether ``offsets`` are the next source offsets in this plan. Without gaps, it covers many batches."""
         return written + len(offsets) <= self.room and self.source_offsets(written, len(offsets)) == offsets
 
-    def after(self, written: int, offsets: Sequence[int]) -> Mark:
-        """Build the next mark, which begins after ``written`` records of this mark and plans the source ``offsets``."""
+    def after(self, written: int, offsets: Sequence[int]) -> Waypoint:
+        """Build the next waypoint, which follows ``written`` records of this one, for the source ``offsets``."""
         source_offset = self.source_after(written)
         return replace(
             self,
