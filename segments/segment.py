@@ -36,7 +36,7 @@ class OpenTransaction(NamedTuple):
 
     @property
     def is_in_doubt(self) -> bool:
-        """Whether its outcome is unknown. The next marker may be a later transaction's, so it can only be aborted."""
+        """Whether its outcome is unknown here. The next marker may be a later transaction's."""
         return self.epoch == IN_DOUBT_EPOCH
 
 

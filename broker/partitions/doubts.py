@@ -1,4 +1,4 @@
-"""Marks the transactions that are open where a partition may lack records. ``transactions/overdue`` aborts them."""
+"""Marks the transactions that are open where a partition may lack records. ``transactions/overdue`` ends them."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def report_doubts(partition: str, transactions: Sequence[OpenTransaction]) -> No
     names = [f"producer {each.producer_id} from offset {each.first_offset}" for each in doubted]
     if names:
         logger.error(
-            "%s may have lost the outcome of transactions, so they are aborted there, and read_committed consumers "
-            "don't get their records: %s",
+            "%s may have lost the outcome of transactions. Unless their coordinator has a commit for them, they are "
+            "aborted there, and read_committed consumers don't get their records: %s",
             partition,
             first_few(names, MAX_LOGGED),
         )

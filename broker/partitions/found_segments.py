@@ -48,7 +48,6 @@ SKIPPED_PRODUCER_IDS = 2**30
 
 The random part keeps two restores of one backup from giving out the same ids.
 """
-LOSSES = frozenset({Finding.LOST_JOURNAL, Finding.LOST_TOPICS})
 MOVE_ADVICE = (
     ". A folder that is only moved keeps its offsets if you run `walrusmq node recover --moved` on it, between a clean "
     "stop and its next start: see docs/guides/clusters.md"
@@ -79,7 +78,7 @@ class StartupRepair:
         """
         if is_restored := verdict.demands(Action.SKIP_OFFSETS):
             _warn_of_gaps(verdict, len(self._led_alone()))
-            self._is_whole_copy = not verdict & LOSSES
+            self._is_whole_copy = not verdict.has_losses
         if verdict.demands(Action.RAISE_FLOORS):
             await self._raise_floors()
 
@@ -345,5 +344,5 @@ def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:
 
     gaps = f"each partition that only this node writes ({count}) continues after a gap in its offsets"
     effect = f"{gaps}, in a new leader epoch" if count else "no partition depends on this node alone"
-    advice = "" if verdict & LOSSES else MOVE_ADVICE
+    advice = "" if verdict.has_losses else MOVE_ADVICE
     logger.warning("%s: %s%s", what, effect, advice)

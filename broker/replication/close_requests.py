@@ -141,7 +141,7 @@ class CloseHandler:
             if question.step == Step.HOLD:
                 await self.complete(follower, question, closer)
                 await follower.finish(question.size_bytes)
-            return Answer(size_bytes=follower.log.position)
+            return Answer(size_bytes=follower.log.position, is_restored=self._store.opener.verdict.is_whole_copy)
         except KafkaError as error:
             return Answer(error_code=error.code, error_message=str(error))
         except (TransportError, OSError, struct.error) as error:

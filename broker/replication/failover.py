@@ -25,6 +25,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.floors import offset_beyond
@@ -80,6 +81,16 @@ NEXT_CLOSER_S = 1.0
 OTHER_MEMBERS_S = 0.2
 """How long to wait for more answers once a member that hasn't restarted has answered. Others may have more records."""
 LONGEST_RETRY_S = 2.0
+
+
+class _Replicas(NamedTuple):
+    """What the nodes say of their replicas of a segment."""
+
+    sizes: dict[int, int]
+    unable: set[int]
+    """The nodes that can't read theirs."""
+    restored: set[int]
+    """The nodes that have started from a whole copy of their data folder."""
 
 
 class Failover:
@@ -287,7 +298,7 @@ class Failover:
         members = members_of(image, partition)
         live = [node_id for node_id in members.all if node_id in confirmed]
         question = Question(step=Step.DESCRIBE, topic_id=topic_id, partition=index, segment_id=partition.open.id)
-        sizes, unable = await self._describe(question, members, live)
+        sizes, unable, restored = await self._describe(question, members, live)
 
         # 2. Pick the end.
         allows_unclean = config.allows_unclean_election or (key, question.segment_id) in self.unclean
@@ -299,7 +310,8 @@ class Failover:
         dropped_sizes = await self._describe_dropped(question, members, sizes, end)
         end = longest_end(end, dropped_sizes)
         do_all_agree = len(sizes) == len(members.all) and set(sizes.values()) == {end.size_bytes}
-        is_whole_copy = end.may_lack_records and self._is_copy() and do_all_agree
+        are_all_restored = restored >= {*members.all, end.node_id}
+        is_whole_copy = end.may_lack_records and (are_all_restored or (self._is_copy() and do_all_agree))
         has_doubts = may_lack_aborts(members, sizes, end) and not is_whole_copy
         sizes |= dropped_sizes
 
@@ -461,7 +473,7 @@ class Failover:
     ) -> dict[int, int]:
         """The sizes of the dropped followers' replicas, where they matter. Raises ReplicaNotAvailable."""
         asked = list(dropped_to_ask(members, answered, end))
-        sizes, unable = await self._describe(question, members, asked)
+        sizes, unable, _ = await self._describe(question, members, asked)
         if silent := set(asked) - sizes.keys() - unable:
             raise ReplicaNotAvailable(
                 f"its replicas may have lost records, so it waits for the earlier replica on node {min(silent)}. "
@@ -469,12 +481,12 @@ class Failover:
             )
         return sizes
 
-    async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
-        """The size of each member's replica, and the members that can't read theirs."""
+    async def _describe(self, question: Question, members: Members, live: list[int]) -> _Replicas:
         now_s = self._parts.awake.monotonic
         asking = {start_task(self._requests.ask(node_id, question)): node_id for node_id in live}
         sizes: dict[int, int] = {}
         unable: set[int] = set()
+        restored: set[int] = set()
         until_s: float | None = None
 
         try:
@@ -486,6 +498,7 @@ class Failover:
                     answer = task.result()
                     if not answer.error_code:
                         sizes[node_id] = answer.size_bytes
+                        restored.update([node_id] if answer.is_restored else [])
                     elif answer.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
                         unable.add(node_id)
 
@@ -494,7 +507,7 @@ class Failover:
         finally:
             for task in asking:
                 task.cancel()
-        return sizes, unable
+        return _Replicas(sizes, unable, restored)
 
 
 def _report(name: str, end: End, end_offset: int, next_first_offset: int) -> None:

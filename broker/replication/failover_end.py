@@ -19,8 +19,8 @@ A follower that the segment has *dropped* has only a prefix, so its answer never
 that answer know of a loss, its replica may be the longest. A live one is then asked too, and a dead one never awaited.
 
 If even synced records may be lost, the abort markers of the open transactions may be among them. Those transactions
-are then *in doubt*, and are aborted. The exception is a cluster whose folders were all copied, and agree: it was moved
-or restored as a whole, so its coordinators still owe those markers.
+are then *in doubt* (see ``transactions/overdue.py``). The exception is a segment whose members all answer from copies
+of their folders: the cluster was moved or restored as a whole, so its coordinators still owe those markers.
 """
 
 from __future__ import annotations

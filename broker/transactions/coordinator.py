@@ -24,6 +24,7 @@ from walrusmq.broker.transactions import transaction as rules
 from walrusmq.broker.transactions.shard import Request, Rule, TransactionMemoryFull, TransactionShard
 from walrusmq.broker.transactions.transaction import (
     NOBODY,
+    NONE,
     TRANSACTION_RECORDS,
     Identity,
     NeedsProducerId,
@@ -43,6 +44,7 @@ from walrusmq.protocol.errors import (
     TransactionAbortable,
     TransactionalIdNotFound,
 )
+from walrusmq.protocol.records.markers import NO_NUMBER
 from walrusmq.runtime.limits.log_budget import LogInterval
 from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.runtime.timing.waits import Deadlines, Deferred
@@ -245,8 +247,19 @@ class TransactionCoordinator:
         except KafkaError:
             return None
 
+    def number_of_commit(self, producer: Identity) -> int:
+        """The number of the completed commit whose batches had this id and epoch, or NO_NUMBER.
+
+        Only a producer's latest transaction is known. Before KIP-890, an epoch doesn't identify one.
+        """
+        for shard in self.shards.loaded:
+            key = shard.committed_by_producer.get(producer.producer_id)
+            if key is not None and (committed := shard.get(key)) is not None and committed.writer == producer:
+                return committed.number
+        return NO_NUMBER
+
     async def abort_producer(self, producer_id: int, epoch: int) -> bool:
-        """Abort a producer's transaction for an operator. Returns False if it has no open one here.
+        """Abort a producer's transaction of this epoch, or of any if that is NONE. Returns False if none is open here.
 
         Raises InvalidProducerEpoch, and InvalidTxnState if the transaction is being committed.
         """
@@ -255,10 +268,13 @@ class TransactionCoordinator:
             return False
 
         def rule(present: Transaction | None, now_ms: int) -> Transaction:
-            if present is not None and present.state is State.PREPARE_COMMIT:
+            present = _require_transaction(present)
+            may_commit = present.state in (State.ONGOING, State.PREPARE_COMMIT)
+            writer = present.writer
+            if may_commit and (writer.producer_id != producer_id or epoch not in (writer.epoch, NONE)):
+                raise InvalidProducerEpoch(f"the transaction of producer {producer_id} has epoch {writer.epoch}")
+            if present.state is State.PREPARE_COMMIT:
                 raise InvalidTxnState(f"the transaction of producer {producer_id} is being committed")
-            if present is not None and present.state is State.ONGOING and present.identity != (producer_id, epoch):
-                raise InvalidProducerEpoch(f"the transaction of producer {producer_id} has epoch {present.epoch}")
             return _abort_if_ongoing(present, now_ms)
 
         await self._ask(key, rule, None)

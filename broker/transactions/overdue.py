@@ -1,11 +1,18 @@
-"""Aborts transactions that are open in a partition, and that no coordinator can end.
+"""Ends transactions that are open in a partition, and that no coordinator can end.
 
 Normally every transaction ends: a partition accepts one only after its coordinator has stored it with a deadline, and
 markers are resent until they are acknowledged. Only lost data breaks that chain, as after restoring a backup. The
 resulting *hanging* transaction would block read_committed consumers forever.
 
 A transaction is *in doubt* if its partition may have lost its marker. The producer's next commit must not make its
-records visible, so the partition refuses that producer's batches and commit markers until it is aborted here.
+records visible, so the partition refuses that producer's batches and commit markers until its coordinator is asked:
+
+- A commit that the coordinator has accepted wins, since the producer may have been told of it.
+- A transaction that is still going on is aborted at the coordinator first, so that it can't commit any more.
+- Any other is aborted here.
+
+Before KIP-890, a producer's transactions share an epoch. So a commit that is under way also wins if it is that of a
+later transaction, whose records were lost together with the abort marker of the one in doubt.
 """
 
 from __future__ import annotations
@@ -20,6 +27,7 @@ from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import RolloverSegment
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.broker.transactions.transaction import NONE, Identity
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
@@ -64,8 +72,21 @@ DOUBT_RETRIES = RetryPolicy(0.1, 2.0)
 """The coordinators are often in the same failover as the partition."""
 
 
-class _AbortRefused(CoordinatorNotAvailable):
-    """The transaction's commit has begun, or its producer has a later epoch. Asking again wouldn't help."""
+class _Committing(CoordinatorNotAvailable):
+    """The coordinator refuses the abort, because it has accepted the commit. It is still sending the markers."""
+
+
+class _OtherEpoch(CoordinatorNotAvailable):
+    """The coordinator refuses the abort, because its transaction isn't the one that is open in the partition."""
+
+
+class _Claim(NamedTuple):
+    """What the coordinators know of a transaction."""
+
+    is_open: bool
+    """Whether one has an open transaction of its producer, with its partition."""
+    commit_number: int
+    """Its number if it has committed, and all its markers were acknowledged. Otherwise NO_NUMBER."""
 
 
 class _Open(NamedTuple):
@@ -77,6 +98,7 @@ class _Open(NamedTuple):
     partition: Partition
     producer_id: int
     epoch: int
+    """NONE if the partition has lost it."""
     first_offset: int
     last_seen_ms: int
 
@@ -85,7 +107,7 @@ class _Open(NamedTuple):
 
 
 class HangingTransactions:
-    """Asks the coordinators about overdue transactions, and aborts one only if none of them claims it."""
+    """Asks the coordinators about overdue transactions, and ends one only if none of them claims it."""
 
     def __init__(
         self,
@@ -102,7 +124,7 @@ class HangingTransactions:
         self._coordinator = coordinator
         self._tasks = Tasks(logger)
         self._doubts: WorkQueue[PartitionKey] = WorkQueue(
-            self._end_doubts, DOUBTS_AT_ONCE, logger, "aborting transactions that are in doubt", DOUBT_RETRIES
+            self._end_doubts, DOUBTS_AT_ONCE, logger, "ending transactions that are in doubt", DOUBT_RETRIES
         )
 
     def start(self) -> None:
@@ -150,8 +172,11 @@ class HangingTransactions:
             for producer_id in list(partition.log.transactions.open):
                 await self._end_doubt(partition, producer_id)
         except KafkaError as error:
-            logger.debug("the abort of a transaction in doubt is put off: %s", error)
+            logger.debug("the end of a transaction in doubt is put off: %s", error)
             self._doubts.retry(key)
+        else:
+            if any(each.is_in_doubt for each in partition.log.transactions.open.values()):
+                self._doubts.retry(key)  # in case the awaited marker never comes
 
     async def _end_doubt(self, partition: Partition, producer_id: int) -> None:
         """Raises a KafkaError."""
@@ -159,15 +184,18 @@ class HangingTransactions:
         if found is None or not partition.log.transactions.is_in_doubt(producer_id):
             return
 
-        # If it is still going on, its commit must fail.
-        if await self._ask_all([found], aborts=False) == [True]:
-            with suppress(_AbortRefused):
-                await self._ask_all([found], aborts=True)
-
-        await self._write_abort(found)
+        (claim,) = await self._ask_all([found], aborts=False)
+        try:
+            if claim.is_open:  # if it is still going on, its commit must fail
+                with suppress(_OtherEpoch):
+                    (claim,) = await self._ask_all([found], aborts=True)
+        except _Committing:
+            _accept_commit(found)
+        else:
+            await self._write_marker(found, claim)
 
     async def check(self) -> None:
-        """Ask all coordinators about the overdue transactions, and abort those that none claims."""
+        """Ask all coordinators about the overdue transactions, and end those that none claims."""
         now_ms = self._parts.clock.now_ms()
         overdue: list[_Open] = []
         partition: Partition
@@ -181,9 +209,9 @@ class HangingTransactions:
 
         try:
             for some in batches(overdue, MAX_ASKED):
-                for opened, is_claimed in zip(some, await self._ask_all(some, aborts=False), strict=True):
-                    if not is_claimed:
-                        await self._abort_hanging(opened)
+                for opened, claim in zip(some, await self._ask_all(some, aborts=False), strict=True):
+                    if not claim.is_open:
+                        await self._end_hanging(opened, claim)
         except KafkaError as error:
             logger.debug("the check for hanging transactions is put off: %s", error)
 
@@ -196,8 +224,16 @@ class HangingTransactions:
         if epoch < (current := partition.producers.epoch_of(producer_id)):
             raise InvalidProducerEpoch(f"producer {producer_id} has epoch {current} in {partition}, not {epoch}")
         found = _open_in(partition, producer_id)
-        if found is not None and await self._ask_all([found], aborts=True) == [False]:
-            await self._abort_hanging(found)
+        if found is None:
+            return
+
+        (claim,) = await self._ask_all([found], aborts=True)
+        if claim.is_open:
+            return
+
+        await self._end_hanging(found, claim)
+        if claim.commit_number != NO_NUMBER:
+            raise InvalidTxnState(f"the transaction of producer {producer_id} has committed")
 
     async def claim(self, request: ClaimTransactionsRequest) -> ClaimTransactionsResponse:
         """Say which of the transactions this node coordinates. Raises a KafkaError until all its state is loaded."""
@@ -216,10 +252,16 @@ class HangingTransactions:
         for opened, is_claimed in zip(request.transactions, claims, strict=True):
             if request.aborts and is_claimed:
                 await coordinator.abort_producer(opened.producer_id, opened.producer_epoch)
-        return ClaimTransactionsResponse(shards=shards, are_claimed=[bool(claim) for claim in claims])
 
-    async def _ask_all(self, transactions: Sequence[_Open], *, aborts: bool) -> list[bool]:
-        """Ask all coordinators whether they know each transaction.
+        writers = [Identity(opened.producer_id, opened.producer_epoch) for opened in request.transactions]
+        return ClaimTransactionsResponse(
+            shards=shards,
+            are_claimed=[bool(claim) for claim in claims],
+            commit_numbers=[coordinator.number_of_commit(writer) for writer in writers],
+        )
+
+    async def _ask_all(self, transactions: Sequence[_Open], *, aborts: bool) -> list[_Claim]:
+        """Ask all coordinators what they know of each transaction.
 
         Raises a KafkaError if a transaction is unclaimed, and some partition of ``__transaction_state`` hasn't
         answered.
@@ -249,10 +291,12 @@ class HangingTransactions:
         missing = set(range(len(partitions))).difference(*(response.shards for response in answered))
         if missing and not all(claims):
             reasons = "".join(f": {response}" for response in responses if isinstance(response, KafkaError))
-            is_refused = any(isinstance(response, (InvalidTxnState, InvalidProducerEpoch)) for response in responses)
-            error = _AbortRefused if is_refused else CoordinatorNotAvailable
-            raise error(f"{len(missing)} partitions of {TRANSACTIONS_TOPIC} didn't answer{reasons}")
-        return claims
+            raise _error_for(responses)(f"{len(missing)} partitions of {TRANSACTIONS_TOPIC} didn't answer{reasons}")
+
+        numbers = [response.commit_numbers for response in answered if response.commit_numbers]
+        return [
+            _Claim(is_open, max((some[at] for some in numbers), default=NO_NUMBER)) for at, is_open in enumerate(claims)
+        ]
 
     async def _ask(self, node_id: int, request: ClaimTransactionsRequest) -> ClaimTransactionsResponse | KafkaError:
         try:
@@ -263,9 +307,9 @@ class HangingTransactions:
             return error
         return response
 
-    async def _abort_hanging(self, found: _Open) -> None:
+    async def _end_hanging(self, found: _Open, claim: _Claim) -> None:
         """Raises a KafkaError."""
-        if not await self._write_abort(found):
+        if not await self._write_marker(found, claim) or claim.commit_number != NO_NUMBER:
             return
 
         self._parts.metrics.hanging_transactions += 1
@@ -278,9 +322,10 @@ class HangingTransactions:
             TRANSACTIONS_TOPIC,
         )
 
-    async def _write_abort(self, found: _Open) -> bool:
-        """Write an abort marker with the next epoch, which fences the producer here. Raises a KafkaError.
+    async def _write_marker(self, found: _Open, claim: _Claim) -> bool:
+        """Write a lost commit marker again, or else an abort marker. Raises a KafkaError.
 
+        Either has the next epoch, which fences the transaction's batches here.
         Returns False if the transaction has ended or gone on meanwhile.
         """
         partition = found.partition
@@ -289,14 +334,44 @@ class HangingTransactions:
         if _open_in(partition, found.producer_id) != found:
             return False
 
+        is_commit = claim.commit_number != NO_NUMBER
+        if is_commit:
+            _accept_commit(found)
+
         outcome: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
-        marker = Marker(found.producer_id, min(found.epoch + 1, MAX_EPOCH), NO_NUMBER, is_commit=False)
+        marker = Marker(found.producer_id, min(max(found.epoch, 0) + 1, MAX_EPOCH), claim.commit_number, is_commit)
         self._markers.append(partition, marker, settles(outcome))
         await asyncio.wait([outcome], timeout=TIMEOUT_MS / 1000)
         error = outcome.result() if outcome.done() else RequestTimedOut(f"{partition} hasn't stored the marker yet")
         if error is not None:
             raise error
         return True
+
+
+def _error_for(responses: Sequence[ClaimTransactionsResponse | KafkaError]) -> type[CoordinatorNotAvailable]:
+    if any(isinstance(response, InvalidTxnState) for response in responses):
+        return _Committing
+    if any(isinstance(response, InvalidProducerEpoch) for response in responses):
+        return _OtherEpoch
+    return CoordinatorNotAvailable
+
+
+def _accept_commit(found: _Open) -> None:
+    """Let a commit marker end the transaction, and log that once if it was in doubt. Raises KafkaStorageError."""
+    partition = found.partition
+    if partition.is_gone or _open_in(partition, found.producer_id) != found:
+        return
+
+    transactions = partition.log.transactions
+    if not transactions.may_commit(found.producer_id):
+        transactions.accept_commit(found.producer_id)
+        logger.warning(
+            "%s was in doubt about the transaction of producer %d from offset %d. Its coordinator has accepted a "
+            "commit, so it is committed there too. Some of its records may be missing",
+            partition,
+            found.producer_id,
+            found.first_offset,
+        )
 
 
 def _open_in(partition: Partition, producer_id: int) -> _Open | None:
@@ -306,5 +381,5 @@ def _open_in(partition: Partition, producer_id: int) -> _Open | None:
     if transaction is None:
         return None
     producers = partition.producers
-    epoch = max(transaction.epoch, producers.epoch_of(producer_id), 0)
+    epoch = max(transaction.epoch, producers.epoch_of(producer_id), NONE)
     return _Open(partition, producer_id, epoch, transaction.first_offset, producers.last_seen_ms(producer_id))

@@ -17,6 +17,7 @@ from walrusmq.broker.coordination.effects import Alarm, Effect, OldConnection, P
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.transactions.transaction import (
+    NOBODY,
     State,
     Transaction,
     complete_transaction,
@@ -104,6 +105,8 @@ class TransactionShard:
         self.effects: deque[Effect] = deque()
         self.open_by_producer: dict[int, str] = {}
         """The transactional ids that have an open transaction, by producer id."""
+        self.committed_by_producer: dict[int, str] = {}
+        """Likewise, those whose latest transaction has committed, and had an epoch of its own (KIP-890)."""
         self._memory = memory
         self._max_partitions_bytes = min(MAX_PARTITIONS_BYTES, max_record_bytes // 2)
         self._counts = counts
@@ -345,8 +348,11 @@ class TransactionShard:
     def _apply(self, key: str, entry: _Entry, stored: Transaction | None) -> None:
         if entry.stored is not None:
             self.open_by_producer.pop(entry.stored.producer_id, None)
+            self.committed_by_producer.pop(entry.stored.producer_id, None)
         if stored is not None and stored.is_open:
             self.open_by_producer[stored.producer_id] = key
+        if stored is not None and stored.state is State.COMPLETE_COMMIT and stored.previous != NOBODY:
+            self.committed_by_producer[stored.producer_id] = key
         if stored is None or stored.state is not State.ONGOING:
             entry.postponed_to_ms = 0
         entry.stored = stored

@@ -199,7 +199,7 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
     if is_late(partition.producers, marker):
         end_offset = min(partition.producers.marker_end_offset(marker.producer_id), partition.log.end_offset)
         return Appended(-1, end_offset, -1, acknowledged=False)
-    if marker.is_commit and partition.log.transactions.is_in_doubt(marker.producer_id):
+    if marker.is_commit and not partition.log.transactions.may_commit(marker.producer_id):
         raise _in_doubt(partition, marker.producer_id)
 
     if partition.uses_log_append_time:
@@ -210,7 +210,7 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
 
 
 def _in_doubt(partition: Destination, producer_id: int) -> KafkaError:
-    return NotEnoughReplicas(f"{partition} must first abort a transaction of producer {producer_id}, after a loss")
+    return NotEnoughReplicas(f"{partition} must first end a transaction of producer {producer_id}, after a loss")
 
 
 def _without_lease(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:

@@ -143,12 +143,14 @@ class AbortFinder:
 class Transactions:
     """The open and the aborted transactions of an open segment, as they are at the end of its log."""
 
-    __slots__ = ("_ending", "_first_offset", "abort_count", "aborts", "crossing", "open")
+    __slots__ = ("_ending", "_first_offset", "abort_count", "aborts", "committing", "crossing", "open")
 
     def __init__(self, first_offset: int, opened: Iterable[OpenTransaction] = ()) -> None:
         self._first_offset = first_offset
         self.open = {transaction.producer_id: transaction for transaction in opened}
         """The open transactions by producer id, the oldest first."""
+        self.committing: set[OpenTransaction] | None = None
+        """The transactions in doubt whose commit the coordinator has accepted. Only the leader knows them."""
         self.aborts = NO_ABORTS
         """The aborts whose marker is in this log. See `has_all_aborts`."""
         self.abort_count = 0
@@ -176,6 +178,15 @@ class Transactions:
     def is_in_doubt(self, producer_id: int) -> bool:
         """See `OpenTransaction.is_in_doubt`."""
         return producer_id in self.open and self.open[producer_id].is_in_doubt
+
+    def may_commit(self, producer_id: int) -> bool:
+        """Whether a commit marker of this producer may be written. In doubt, that takes `accept_commit`."""
+        return not self.is_in_doubt(producer_id) or self.open[producer_id] in (self.committing or ())
+
+    def accept_commit(self, producer_id: int) -> None:
+        """Let the next commit marker end this producer's open transaction, although it is in doubt."""
+        self.committing = self.committing or set()
+        self.committing.add(self.open[producer_id])
 
     def write(self, producer_id: int, epoch: int, offset: int) -> None:
         """Record a transactional batch. A producer's first such batch opens its transaction."""

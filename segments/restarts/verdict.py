@@ -98,6 +98,16 @@ class FolderVerdict(frozenset[Finding]):
         rows = {"metadata": {Finding.COPIED_METADATA}, "topics": {Finding.COPIED_TOPICS, Finding.LOST_TOPICS}}
         return [name for name, findings in rows.items() if self & findings]
 
+    @property
+    def has_losses(self) -> bool:
+        """Whether files are gone. A folder that was only moved or restored has none."""
+        return bool(self & {Finding.LOST_JOURNAL, Finding.LOST_TOPICS})
+
+    @property
+    def is_whole_copy(self) -> bool:
+        """Whether the whole folder was moved or restored, and nothing else has happened to it."""
+        return {Finding.COPIED_METADATA, Finding.COPIED_TOPICS} <= self and not self.has_losses
+
     def demands(self, action: Action) -> bool:
         """Whether any of the findings has this action."""
         return any(action in finding.value[1] for finding in self)

@@ -14,6 +14,7 @@ class OpenInPartition:
     partition: int = field(Int32, "0+")
     producer_id: int = field(Int64, "0+")
     producer_epoch: int = field(Int16, "0+")
+    """-1 if the partition has lost it."""
 
 
 @message(api_key=10052, kind="request", versions="0", flexible="0+")
@@ -35,3 +36,5 @@ class ClaimTransactionsResponse:
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     shards: list[int] = field(Array(Int32), "0+")
     are_claimed: list[bool] = field(Array(Bool), "0+")
+    commit_numbers: list[int] = field(Array(Int32), "0+", tag=0)
+    """The number of each transaction that is known to have committed, and -1 for the others. Older nodes send none."""

@@ -48,6 +48,8 @@ class Answer:
     size_bytes: int = field(Int64, "0+")
     may_lead: bool = field(Bool, "0+")
     is_synced: bool = field(Bool, "0+")
+    is_restored: bool = field(Bool, "0+", tag=0)
+    """For DESCRIBE, whether the node has started from a whole copy of its data folder."""
 
 
 @message(api_key=10023, kind="request", versions="0", flexible="0+")

@@ -82,6 +82,8 @@ class Checks:
         """The logs that a fault has destroyed, by machine. The image may still list its node as their holder."""
         self.losers: set[Machine] = set()
         """The machines that may have lost something that they had acknowledged."""
+        self.are_commits_known = False
+        """Set by a scenario in which the coordinators still know each commit whose marker a partition lacks."""
         self.doubters: set[Machine] = set()
         """The machines that report a loss because a sync has failed, though they may have lost nothing."""
         self._world = world

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Iterator
+from copy import deepcopy
 from itertools import count
 from random import Random
 from typing import TYPE_CHECKING
@@ -161,6 +162,22 @@ class Disk:
                 entry.cached = bytearray(entry.stable)
             if isinstance(entry, File):
                 entry.path = f"{path}/{name}"
+
+    def copy(self, path: str) -> Folder:
+        """Copy a folder as a backup tool does, which gives its files new inodes."""
+        folder = deepcopy(self.find(path))
+
+        def settle(each: File | Folder) -> None:
+            each.number = next(self.numbers)
+            if isinstance(each, Folder):
+                each.stable = dict(each.entries)
+                for entry in each.entries.values():
+                    settle(entry)
+            else:
+                each.sync(each.cached)
+
+        settle(folder)
+        return folder
 
     def wipe(self, path: str) -> None:
         """Remove a folder for good."""

@@ -5,7 +5,6 @@ The seed draws a *plot*: a short sequence of such actions. After each, a consume
 
 from __future__ import annotations
 
-import copy
 import sys
 from dataclasses import replace
 from itertools import pairwise
@@ -246,22 +245,6 @@ class MergeWorld(StoreWorld):
             machine.start()
         self.run_until(self._not_serving, STARTS)
 
-    def _copy(self, machine: Machine, path: str) -> Folder:
-        """Copy a folder as a backup tool does, which gives its files new inodes."""
-        folder = copy.deepcopy(machine.disk.find(path))
-
-        def settle(each: Any) -> None:
-            each.number = next(machine.disk.numbers)
-            if isinstance(each, Folder):
-                each.stable = dict(each.entries)
-                for entry in each.entries.values():
-                    settle(entry)
-            else:
-                each.sync(each.cached)
-
-        settle(folder)
-        return folder
-
     def _put_back(self, machine: Machine, path: str, folder: Folder) -> None:
         machine.note(f"gets the backup of {path}")
         machine.disk.change((path, folder))
@@ -352,7 +335,7 @@ class MergeWorld(StoreWorld):
         self.write(cluster)
         self.run_until(lambda: self._lacks_replicas(cluster), KEYS_KEPT)
         self._lost_from = min(self._lost_from, cluster.segments()[-1].end_offset if cluster.segments() else 0)
-        before, backups = dict(self.latest), [self._copy(each, TOPICS) for each in cluster.machines]
+        before, backups = dict(self.latest), [each.disk.copy(TOPICS) for each in cluster.machines]
         self._merge(cluster)
         self._stop(*cluster.machines)
         for machine, backup in zip(cluster.machines, backups, strict=True):
@@ -364,7 +347,7 @@ class MergeWorld(StoreWorld):
         """A backup has the metadata from before some merges, and the records from after them."""
         (machine,) = cluster.machines
         self.write(cluster)
-        backup = self._copy(machine, METADATA)
+        backup = machine.disk.copy(METADATA)
         for _ in range(self._chance.randint(1, 2)):
             self._chance.choice([self._merge, self.restart])(cluster)
         self._stop(machine)
@@ -376,7 +359,7 @@ class MergeWorld(StoreWorld):
         (machine,) = cluster.machines
         self.write(cluster)
         self._pause(self._chance.uniform(0, 0.6))
-        before, backup = dict(self.latest), self._copy(machine, DATA)
+        before, backup = dict(self.latest), machine.disk.copy(DATA)
         self._merge(cluster)
         self._stop(machine)
         self._put_back(machine, DATA, backup)

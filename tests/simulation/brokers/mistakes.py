@@ -367,6 +367,7 @@ ONE_REPLICA = (
     ),
 )
 
+OVERDUE = "broker.transactions.overdue:HangingTransactions"
 TRANSACTIONS = tuple(
     Mistake(name, one_replica.nodes_die_as_a_commit_begins, check, (edit,))
     for name, check, edit in (
@@ -383,7 +384,7 @@ TRANSACTIONS = tuple(
             "a leader aborts while a coordinator is down",
             transactions.ATOMIC,
             Edit(
-                "broker.transactions.overdue:HangingTransactions._ask_all",
+                f"{OVERDUE}._ask_all",
                 "if missing and not all(claims):",
                 "if False:",
             ),
@@ -631,6 +632,24 @@ DROPS = (
         lost_markers.a_dropped_followers_replica_ends_before_an_abort_marker,
         transactions.ATOMIC,
         (Edit("broker.replication.failover:Failover._close", "if has_doubts", "if False"),),
+    ),
+    Mistake(
+        "a transaction in doubt is aborted during its commit",
+        lost_markers.all_replicas_lose_their_segment_during_a_commit,
+        transactions.WHOLE,
+        (Edit(f"{OVERDUE}._end_doubt", "_accept_commit(found)", "await self._write_marker(found, claim)"),),
+    ),
+    Mistake(
+        "any commit ends a transaction in doubt",
+        lost_markers.all_replicas_lose_an_abort_marker_during_the_next_commit,
+        transactions.ATOMIC,
+        (Edit("broker.transactions.overdue:_error_for", "return _OtherEpoch", "return _Committing"),),
+    ),
+    Mistake(
+        "one restored replica vouches for all",
+        lost_markers.one_replica_is_restored_without_an_abort_marker_that_the_others_lose,
+        transactions.ATOMIC,
+        (Edit("broker.replication.failover:Failover._close", ">= {*members.all, end.node_id}", "!= set()"),),
     ),
     Mistake(
         "a snapshot hides a drop from the leader",

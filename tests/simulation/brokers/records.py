@@ -25,6 +25,8 @@ class Transaction:
     number: int
     may_commit: bool = False
     """Whether its producer has asked to commit it."""
+    is_reported: bool = False
+    """Whether its producer was told that the commit has succeeded."""
     is_committed: bool | None = None
     evidence: str = ""
 

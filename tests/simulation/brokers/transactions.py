@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
 ATOMIC = "a transaction is visible as a whole or not at all"
+WHOLE = "a reported commit is whole wherever its records exist"
 STABLE = "a committed reader gets nothing beyond the last stable offset"
 ENDS = "once the faults end, no transaction stays open"
 
@@ -50,6 +51,8 @@ def decide(world: BrokerWorld, transaction: Transaction, is_committed: bool, evi
     """Record evidence of how a transaction ended, and check that it agrees with all earlier evidence."""
     if is_committed and not transaction.may_commit and not world.checks.may_have_lost_markers_unnoticed:
         world.checks.fail(ATOMIC, f"{evidence}, but nobody has asked to commit {transaction}")
+    if transaction.is_reported and not is_committed and world.checks.are_commits_known:
+        world.checks.fail(WHOLE, f"the commit of {transaction} has succeeded, but {evidence}")
     if world.checks.has_lost_data:
         return
 
@@ -137,6 +140,7 @@ class TransactionalProducer(Client):
         finally:
             self._is_ending = False
         self.note(f"{'commits' if transaction.may_commit else 'aborts'} {transaction}")
+        transaction.is_reported = transaction.may_commit
         decide(self.world, transaction, transaction.may_commit, "EndTxn has succeeded")
         self.world.statistics.transactions += 1
         if self._versions is SECOND_PROTOCOL:

@@ -1,4 +1,4 @@
-"""Scenarios in which a partition loses the abort marker of a transaction, but not its records."""
+"""Scenarios in which a partition may have lost the marker of a transaction, but has its records."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from simulation.brokers.disk import DATA
+from simulation.brokers.disk import DATA, Folder
+from simulation.brokers.machine import Machine
 from simulation.brokers.records import Transaction
 from simulation.brokers.scenarios.drops import drop_of
 from simulation.brokers.scenarios.links import expect
@@ -72,6 +73,7 @@ class StepwiseProducer(TransactionalProducer):
         request = EndTxnRequest(**self._who, committed=is_commit)
         ended = await self._ask(TRANSACTION, request, self._versions.end_txn, lambda response: response.error_code)
 
+        self._transactions[-1].is_reported = is_commit
         decide(self.world, self._transactions[-1], is_commit, "EndTxn has succeeded")
         if self._versions is SECOND_PROTOCOL:
             self._adopt_epoch(ended)
@@ -93,7 +95,7 @@ def _roll_over(scene: Scene) -> None:
     move.result()
 
 
-def _lose_open_segment(scene: Scene) -> None:
+def _lose_open_segment(scene: Scene, then: Callable[[], None] = lambda: None) -> None:
     """All its members lose their logs of it, and the journals that could bring those back."""
     path = scene.open_log(scene.where)
     members = [scene.machine_of(node_id) for node_id in scene.checks.partition(scene.where).open.members]
@@ -104,6 +106,7 @@ def _lose_open_segment(scene: Scene) -> None:
         for each in paths:
             scene.damage.remove(machine, each)
 
+    then()
     for machine in members:
         machine.start()
     scene.until(lambda: all(machine.is_serving for machine in members))
@@ -123,7 +126,10 @@ def _lose_abort_marker(scene: Scene, producer: StepwiseProducer) -> None:
 
 def _commit_more_and_read(scene: Scene, producer: StepwiseProducer) -> None:
     expect(producer.commit_one(), "the producer can't go on")
+    _read(scene)
 
+
+def _read(scene: Scene) -> None:
     reader = scene.spawn(CommittedReader(scene, "reader", scene.where).read_stable())
     scene.until(reader.done)
 
@@ -171,6 +177,136 @@ def a_transaction_is_still_open_when_all_replicas_lose_their_segment(scene: Scen
     scene.wait(3_000)
 
     expect(not producer.do(producer.end, True), "the commit has succeeded")
+    _commit_more_and_read(scene, producer)
+
+
+def _commit_without_markers(scene: Scene, producer: StepwiseProducer) -> Callable[[], None]:
+    """The coordinator accepts the commit. It sends the markers when it restarts, or the returned function is called."""
+    held = []
+    senders = []
+
+    async def hold(machine: Machine) -> None:
+        senders.append(markers := machine.node._coordinators.transaction_peers().markers)
+        markers.gate = lambda _, send: held.append((machine.process, send))
+
+    for machine in scene.machines:
+        scene.until(machine.process.create_task(hold(machine)).done)
+    expect(producer.do(producer.end, True), "the commit has failed")
+
+    def release() -> None:
+        for markers in senders:
+            markers.gate = None
+        for process, send in held:
+            process.call_soon(send)
+
+    return release
+
+
+def _lose_segment_during_a_commit(scene: Scene, versions: Versions) -> None:
+    scene.checks.are_commits_known = True
+    producer = _open_transaction(scene, versions)
+    _roll_over(scene)
+    release = _commit_without_markers(scene, producer)
+    _lose_open_segment(scene)
+    scene.wait(3_000)
+
+    release()
+    _read(scene)
+    _commit_more_and_read(scene, producer)
+
+
+@scenario(**PLAN)
+def all_replicas_lose_their_segment_during_a_commit(scene: Scene) -> None:
+    _lose_segment_during_a_commit(scene, FIRST_PROTOCOL)
+
+
+@scenario(**PLAN, copies=1, assigned=(3,))
+def the_only_replica_loses_its_segment_during_a_commit_of_the_second_protocol(scene: Scene) -> None:
+    _lose_segment_during_a_commit(scene, SECOND_PROTOCOL)
+
+
+@scenario(**PLAN)
+def all_replicas_lose_the_marker_of_a_producers_latest_commit(scene: Scene) -> None:
+    scene.checks.are_commits_known = True
+    producer = _open_transaction(scene, SECOND_PROTOCOL)
+    _roll_over(scene)
+    producer.do(producer.end, True)
+    scene.wait(1_000)
+    _lose_open_segment(scene)
+    scene.wait(5_000)
+
+    _commit_more_and_read(scene, producer)
+
+
+@scenario(**PLAN)
+def all_replicas_lose_an_abort_marker_during_the_next_commit(scene: Scene) -> None:
+    """Each transaction of the second protocol has its own epoch, so that commit isn't taken for the aborted one's."""
+    producer = _open_transaction(scene, SECOND_PROTOCOL)
+    _roll_over(scene)
+    producer.do(producer.end, False)
+    producer.do(producer.begin)
+    producer.do(producer.write)
+    release = _commit_without_markers(scene, producer)
+    _lose_open_segment(scene)
+    scene.wait(3_000)
+
+    release()
+    _commit_more_and_read(scene, producer)
+
+
+def _put_back(machine: Machine, backup: Folder) -> None:
+    machine.note("gets the backup of its data folder")
+    machine.disk.change((DATA, backup))
+    machine.disk.persist(lambda _: True)
+
+
+def _restore_all_with_unequal_replicas(scene: Scene) -> None:
+    """The backup lacks nothing. But one follower hasn't got the last record, which wasn't acknowledged."""
+    scene.cut(scene.leader, scene.followers[0])
+    scene.produce()
+    for machine in scene.machines:
+        machine.kill()
+        _put_back(machine, machine.disk.copy(DATA))
+
+    scene.network.cut.clear()
+    for machine in scene.machines:
+        machine.start()
+    scene.until(lambda: all(machine.is_serving for machine in scene.machines))
+
+
+@scenario(**PLAN)
+def a_cluster_is_restored_during_a_commit(scene: Scene) -> None:
+    scene.checks.are_commits_known = True
+    producer = _open_transaction(scene, FIRST_PROTOCOL)
+    _commit_without_markers(scene, producer)
+    _restore_all_with_unequal_replicas(scene)
+    _read(scene)
+    _commit_more_and_read(scene, producer)
+
+
+@scenario(**PLAN)
+def a_restore_of_the_whole_cluster_aborts_no_transaction(scene: Scene) -> None:
+    scene.checks.are_commits_known = True
+    producer = _open_transaction(scene, FIRST_PROTOCOL)
+    _restore_all_with_unequal_replicas(scene)
+    scene.wait(8_000)
+
+    expect(producer.do(producer.end, True), "the commit has failed")
+    _commit_more_and_read(scene, producer)
+
+
+@scenario(**PLAN)
+def one_replica_is_restored_without_an_abort_marker_that_the_others_lose(scene: Scene) -> None:
+    producer = _open_transaction(scene, FIRST_PROTOCOL)
+    restored = scene.closers()[0]
+    backup = restored.disk.copy(DATA)
+    producer.do(producer.end, False)
+    scene.wait(300)
+    producer.do(producer.begin)
+
+    _lose_open_segment(scene, then=lambda: _put_back(restored, backup))
+    if producer.do(producer.write):
+        producer.do(producer.end, True)
     _commit_more_and_read(scene, producer)
 
 
