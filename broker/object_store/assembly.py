@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 from functools import partial
 from pathlib import Path
@@ -40,6 +41,8 @@ logger = logging.getLogger("walrusmq.store")
 
 LAST_SNAPSHOT_S = 2.0
 """The time that a stop keeps for its snapshot. Without one, no uploaded tail counts."""
+HURRIED_RETRY_S = 0.5
+"""During a last upload, a segment whose upload has failed waits at most this long."""
 CACHE_FOLDER = "cache"
 
 
@@ -109,6 +112,7 @@ class ObjectStore:
 
         self._tasks = Tasks(logger)
         self._periodic_snapshots = Tasks(logger)
+        self._retried_s = -math.inf
         partitions.cleaner.use_object_store(rewrites.cleaner_limit)
         partitions.remote_reads.use_object_store(self._reads)
         partitions.repair().transfers.stored.use(downloads)
@@ -141,6 +145,7 @@ class ObjectStore:
         Failed uploads are tried again at once, since the store may have recovered.
         """
         self._cleaner.use_object_store(lambda key: None)
+        self.health.forget_rejections()
         self._uploads.retry_now()
         await self._periodic_snapshots.end()
 
@@ -152,14 +157,29 @@ class ObjectStore:
 
     async def hurry(self) -> list[str]:
         """Start the uploads that would otherwise wait. Returns the partitions whose open segments need one."""
+        now_s = self._parts.clock.monotonic()
+        if now_s - self._retried_s >= HURRIED_RETRY_S:
+            self._retried_s = now_s
+            self._uploads.retry_now()
+
         self._rewrites.end_deferrals()
         await self._uploads.store_due_rewrites()
         return await self.backlog.hurry()
 
     @property
-    def are_uploads_failing(self) -> bool:
-        """Whether the last upload of a segment or of a tail has failed."""
-        return any(map(self.health.is_failing, (uploads.OPERATION, tails.OPERATION)))
+    def are_uploads_rejected(self) -> bool:
+        """Whether the store keeps rejecting this node's segments, or its tails."""
+        return any(map(self.health.is_rejected, (uploads.OPERATION, tails.OPERATION)))
+
+    @property
+    def is_uploading(self) -> bool:
+        """Whether waiting for the store may help: an upload is under way, or has met an error that may pass."""
+        health = self.health
+        under_way = {uploads.OPERATION: self._uploads.is_under_way, tails.OPERATION: self._tails.is_under_way}
+        return any(
+            health.is_postponed(what) or (is_under_way and not health.is_rejected(what))
+            for what, is_under_way in under_way.items()
+        )
 
     def has_all_originals(self, key: PartitionKey) -> bool:
         """See `Rewrites.has_all_originals`."""

@@ -53,6 +53,13 @@ ARCHIVED = "InvalidObjectState|BlobArchived"
 REFUSED = r"PermissionDenied|\b403 Forbidden"
 """obstore gives the errors of a listing no type of their own."""
 THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
+REJECTED = (
+    r"status code: 4(?!08|09|29)\d\d |redirect without LOCATION|Invalid(Certificate|Message)"
+    r"|No space left|Read-only file system|Permission denied|[Qq]uota exceeded"
+)
+"""Any 4xx but a timeout, a conflict and throttling; a wrong region or endpoint; and a folder that takes no writes."""
+IDLE_UPLOAD = "RequestTimeout"
+"""S3's code for an upload that has stalled. It comes with the status 400."""
 NO_CONDITIONS = r"NotImplemented|\b501 Not|not (yet )?(supported|implemented)|Operation not permitted"
 """The errors of a store without conditional writes. For a local folder, such writes need hard links."""
 CAUSE = r'message: "([^"]*)"|error: "(failed to lookup[^"]*)"|(Invalid(?:Certificate|Message)\(\s*\w+)'
@@ -65,7 +72,14 @@ class StoreError(KafkaStorageError):
     """The object store is slow, full or unreachable, or refuses a request. A write may have taken effect."""
 
 
-class BucketMissing(StoreError):
+class Rejected(StoreError):
+    """Waiting doesn't help: somebody has to change the node's settings, the store's rules or its size.
+
+    All other errors may pass, such as throttling, a 5xx, a timeout and a lost connection.
+    """
+
+
+class BucketMissing(Rejected):
     """There is no such bucket. That says nothing about its objects, since the endpoint may be wrong."""
 
 
@@ -77,12 +91,16 @@ class ObjectArchived(ObjectMissing):
     """A lifecycle rule has moved the object to an archive tier, where it can't be read."""
 
 
-class Refused(StoreError):
+class Refused(Rejected):
     """The store forbids this request. Others may work."""
 
 
 class Throttled(StoreError):
     """The store asks for fewer requests."""
+
+
+class UnreadableCopy(StoreError):
+    """An upload has failed because of this node's own file. That says nothing about the store."""
 
 
 class ListedObject(NamedTuple):
@@ -269,7 +287,7 @@ class _Obstore:
                     await self._thread.run(partial(_make_private, f"{self._folder}/{os.path.dirname(key)}"))
                 yield store
         except ObjectMissing:
-            raise StoreError(f'{self._url} answers a write with "not found": check the bucket and endpoint') from None
+            raise Rejected(f'{self._url} answers a write with "not found": check the bucket and endpoint') from None
 
     @asynccontextmanager
     async def _call(self, key: str, timeout_s: float | None = TIMEOUT_S) -> AsyncIterator[Any]:
@@ -285,7 +303,10 @@ class _Obstore:
                 raise BucketMissing(f"the bucket of {self._url} doesn't exist") from None
             raise ObjectMissing(f"{self._url}/{key} doesn't exist") from None
         except Exception as error:  # obstore raises its own errors, and several of Python's
-            raise _kind_of(error)(without_secrets(str(error), self._secrets)) from None
+            kind = _kind_of(error)
+            if kind is StoreError and self._store is None:  # opening sends nothing, so the settings are at fault
+                kind = Rejected
+            raise kind(without_secrets(str(error), self._secrets)) from None
 
     def _open(self) -> Any:
         from obstore.store import LocalStore
@@ -310,7 +331,7 @@ def _time_for(size_bytes: int) -> float:
 
 
 def _kind_of(error: Exception) -> type[StoreError]:
-    from obstore.exceptions import PermissionDeniedError
+    from obstore.exceptions import PermissionDeniedError, UnauthenticatedError
 
     if re.search(ARCHIVED, str(error)):
         return ObjectArchived
@@ -318,7 +339,11 @@ def _kind_of(error: Exception) -> type[StoreError]:
         return BucketMissing
     if isinstance(error, PermissionDeniedError | PermissionError) or re.search(REFUSED, str(error)):
         return Refused
-    return Throttled if re.search(THROTTLED, str(error)) else StoreError
+    if re.search(THROTTLED, str(error)):
+        return Throttled
+
+    is_rejected = isinstance(error, UnauthenticatedError) or re.search(REJECTED, str(error))
+    return Rejected if is_rejected and IDLE_UPLOAD not in str(error) else StoreError
 
 
 def _make_private(folder: str) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RecordTails, SetHolders
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, BucketMissing, ObjectMissing, Refused, StoreError
+from walrusmq.broker.object_store.bucket import Bucket, BucketMissing, ObjectMissing, Refused, Rejected, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
@@ -179,7 +179,7 @@ class Claim:
     async def _check(self) -> str:
         image = self._image
         if not image.supports(Feature.OBJECT_STORE):
-            raise StoreError(
+            raise Rejected(
                 f"it needs feature level {Feature.OBJECT_STORE.level}, and the cluster is at {image.feature_level}"
             )
         try:
@@ -221,7 +221,7 @@ class Claim:
                 if held is not None and is_in_folder(held.segment.stored_key, folder) and not held.segment.holders:
                     is_all_held = False
             if not (is_all_held and await self._do_all_miss_it()):
-                raise StoreError(
+                raise Rejected(
                     f"{url} lacks {folder}/{LABEL}, so it isn't where this cluster has stored its segments. All nodes "
                     "need the same bucket, or the same shared folder. If it is the right place, and its objects are "
                     "lost for good, create that object, with any content"
@@ -265,7 +265,7 @@ class Claim:
         if owner != wanted:
             url = self._parts.settings.remote_storage_url
             restore = backticked("--restore", lambda: f"--restore {quote(str(url))}")
-            raise StoreError(
+            raise Rejected(
                 f"{url} belongs to another cluster ({owner!r}). If this node replaces one whose disk is lost, start it "
                 f"with an empty data folder and {restore}. Otherwise give each cluster a prefix of its own"
             )

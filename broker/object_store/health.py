@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from walrusmq.broker.object_store.bucket import Rejected, UnreadableCopy
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.limits.log_budget import LogInterval
 from walrusmq.runtime.timing.clock import Clock
@@ -14,6 +15,8 @@ REPEAT_S = 60.0
 """How often a lasting failure is logged."""
 FORGET_S = 120.0
 """A failure is forgotten if it hasn't recurred for this long, because the work may never be tried again."""
+REJECTING_S = 2.0
+"""The store counts as rejecting a kind of work once it has done so again after this long, with no other outcome."""
 
 
 class Health:
@@ -27,6 +30,10 @@ class Health:
         self._metrics = metrics
         self._failures: dict[str, tuple[str, float]] = {}
         self._failing_since_s: dict[str, float] = {}
+        self._rejections_s: dict[str, tuple[float, float]] = {}
+        """The first and the last time of each unbroken series of `Rejected` errors."""
+        self._postponed: set[str] = set()
+        """The kinds whose last error from the store may pass."""
         self._repeats = LogInterval(REPEAT_S)
         self._announced: set[str] = set()
 
@@ -37,12 +44,23 @@ class Health:
         if not self.failing_for_s(what):
             self._failing_since_s[what] = now_s
         self._failures[what] = str(error), now_s + next_try_s
+
+        if isinstance(error, Rejected):
+            first_s, _ = self._rejections_s.get(what, (now_s, now_s))
+            self._rejections_s[what] = first_s, now_s
+            self._postponed.discard(what)
+        elif not isinstance(error, UnreadableCopy):
+            self._rejections_s.pop(what, None)
+            self._postponed.add(what)
+
         if self._repeats.admit(now_s, what):
             self._announced.add(what)
             logger.error("the object store can't %s: %s%s", what, error, f" ({where})" if where else "")
 
     def worked(self, what: str) -> None:
         self._failures.pop(what, None)
+        self._rejections_s.pop(what, None)
+        self._postponed.discard(what)
         if what in self._announced:
             self._announced.remove(what)
             logger.info("the object store can %s again", what)
@@ -50,6 +68,19 @@ class Health:
     def is_failing(self, what: str) -> bool:
         """Whether the last attempt at this kind of work has failed."""
         return what in self._failures and self._failures[what][1] > self._clock.monotonic() - FORGET_S
+
+    def is_postponed(self, what: str) -> bool:
+        """Whether it has failed with an error of the store that may pass."""
+        return what in self._postponed and self.is_failing(what)
+
+    def is_rejected(self, what: str) -> bool:
+        """Whether the store keeps rejecting it. See `REJECTING_S`."""
+        first_s, last_s = self._rejections_s.get(what, (0.0, 0.0))
+        return last_s - first_s >= REJECTING_S
+
+    def forget_rejections(self) -> None:
+        """Judge by later attempts only, since the cause may have been mended."""
+        self._rejections_s.clear()
 
     def failing_for_s(self, what: str) -> float:
         """How long this kind of work has failed without a success in between. 0 if it works."""

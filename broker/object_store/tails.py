@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.commands import MAX_BATCHED, NewTail, RecordTails
 from walrusmq.broker.metadata.store_claim import is_in_folder, tail_key
 from walrusmq.broker.metadata.tails import Tail, command_tail, count_tails_to_keep, of_segment
-from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.bucket import StoreError, UnreadableCopy
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.turns import random_name
 from walrusmq.protocol.errors import KafkaError
@@ -116,6 +116,7 @@ class Tails:
         self._small = WorkQueue(self._store, MAX_CONCURRENT_SMALL, logger, "storing a tail")
         self._large = WorkQueue(self._store, MAX_CONCURRENT_LARGE, logger, "storing a tail")
         self._recordings: WorkQueue[None] = WorkQueue(self._record_uploaded, 1, logger, "recording tails")
+        self._puts = 0
         self._has_failed = False
         """Whether an upload has failed since the last recording."""
 
@@ -128,6 +129,11 @@ class Tails:
     @property
     def due_count(self) -> int:
         return len(self._due)
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether a tail is being uploaded, or waits to be recorded."""
+        return bool(self._puts or self._uploaded)
 
     def store_soon(self, partition: Partition) -> None:
         if partition in self._due or not self._is_open(partition, partition.log):
@@ -193,7 +199,7 @@ class Tails:
                 if isinstance(error, CorruptLog):
                     log.is_corrupt = True
                 partition.mark_open_log_suspect()
-                raise StoreError(f"this node's copy of {partition} can't be read: {error}") from error
+                raise UnreadableCopy(f"this node's copy of {partition} can't be read: {error}") from error
         return None
 
     def _is_open(self, partition: Partition, log: OpenLog) -> bool:
@@ -212,7 +218,11 @@ class Tails:
 
         segment = tail.as_segment()
         parts = self._uploads.parts_of(LogBlocks(self._files, log.file.path, segment, tail.position))
-        await self._uploads.put(segment, parts)
+        self._puts += 1
+        try:
+            await self._uploads.put(segment, parts)
+        finally:
+            self._puts -= 1
         return NewTail(topic_id=partition.topic_id, partition=partition.index, tail=command_tail(tail))
 
 

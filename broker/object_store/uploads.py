@@ -25,7 +25,7 @@ from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.reserve_shares import ReserveSpent, Share
 from walrusmq.broker.metadata.store_claim import is_in_folder, segment_key
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
+from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError, UnreadableCopy
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.local_retention import frees_space
 from walrusmq.broker.object_store.objects import LogBlocks
@@ -105,6 +105,9 @@ class Uploads:
         self._queues = self._small, self._large, self._small_rewrites, self._large_rewrites
         self._unrecorded: dict[SegmentName, tuple[LocalSegment, str]] = {}
         """The uploads that wait for room in the metadata log, with their keys. A restore finds them by a listing."""
+        self._under_way: set[SegmentName] = set()
+        self._unreadable: set[SegmentName] = set()
+        """The segments whose last upload has failed because of this node's file."""
         self.upload_takeover = UploadTakeover()
 
     def _new_queue(self, at_once: int) -> WorkQueue[SegmentName]:
@@ -116,6 +119,11 @@ class Uploads:
         for queue in self._queues:
             await queue.stop()
         await self._thread.stop()
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether a segment is being uploaded. Another try with a corrupt file doesn't count."""
+        return not self._under_way <= self._unreadable
 
     def retry_now(self) -> None:
         """End the delays of the uploads that have failed."""
@@ -213,8 +221,10 @@ class Uploads:
     async def _store(self, name: SegmentName) -> None:
         uploaded, key = self._unrecorded.pop(name, (None, ""))
         if (current := self._mine(name)) is None:
+            self._unreadable.discard(name)
             return
 
+        self._under_way.add(name)
         try:
             with self._parts.proposer.shares.offloading(name, self._share_of(current)):
                 if uploaded is None or uploaded.key != current.key or not self._image.store.admits(key):
@@ -231,7 +241,10 @@ class Uploads:
             self._queue_of(current).retry(name, FAILED)
         else:
             self.upload_takeover.taken.discard(name)
+            self._unreadable.discard(name)
             self._health.worked(OPERATION)
+        finally:
+            self._under_way.discard(name)
 
     def _share_of(self, current: LocalSegment) -> Share:
         """How much of a full disk's reserve the segment's upload may use."""
@@ -243,12 +256,14 @@ class Uploads:
     async def _report_corruption(self, current: LocalSegment, error: Exception) -> None:
         try:
             if await self._changes.transfers.local.was_repaired(current):
+                self._unreadable.discard(name_of(current))
                 return
         except OSError as unreadable:
             error = unreadable
 
+        self._unreadable.add(name_of(current))
         what = f"segment {current.segment.id} of {current.topic}-{current.index}"
-        self._health.failed(OPERATION, StoreError(f"this node's copy of {what} can't be read: {error}"))
+        self._health.failed(OPERATION, UnreadableCopy(f"this node's copy of {what} can't be read: {error}"))
 
     async def _upload(self, current: LocalSegment) -> str:
         """Returns the key of a verified object. Raises StoreError, OSError, CorruptLog."""

@@ -1,9 +1,12 @@
 """A stopping node's *last upload*. Afterwards the object store has all that was acknowledged, or names what it lacks.
 
 1. The node *pauses*: it appends only the markers of transactions that are decided already.
-2. It uploads in rounds, until nothing is missing, the uploads keep failing, or the time is nearly up.
+2. It uploads in rounds, until nothing is missing, the store rejects the uploads, or the time is nearly up.
 3. It records that it has uploaded everything, so that nobody misses its single replicas while it is down.
 4. It stores a snapshot, which lists what is missing.
+
+Only an error of the class `Rejected` makes a step give up on the store. After any other, it is tried until the time
+is up, and so is a slow one.
 
 Uploads must be recorded in the metadata log, which takes a majority. So if this stop ends the majority, all live nodes
 take the first three steps. They stay paused until a majority is back, since a lease would let them acknowledge more.
@@ -13,23 +16,26 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
 from walrusmq.broker.metadata.commands import MarkUploaded
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.assembly import LAST_SNAPSHOT_S, ObjectStore
+from walrusmq.broker.object_store.bucket import Rejected
 from walrusmq.broker.object_store.tails import LINGER_S
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import BrokerNotAvailable, InvalidRequest, KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, LastUploadResponse, Step
 from walrusmq.runtime.text.plurals import first_few
+from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.work.tasks import Tasks, first_of
 
 if TYPE_CHECKING:
@@ -43,15 +49,21 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.store")
 
+Result = TypeVar("Result")
+
 ANSWER_S = 1.5
-"""How long the store may take for its first answer, and a node for each."""
+"""How long another node may take for each answer."""
 SNAPSHOT_FRACTION = 0.1
 """The part of a long time limit that is kept for the snapshot."""
-SNAPSHOT_TRIES = 3
+REJECTED_TRIES = 3
+"""How often a step is tried that the store rejects."""
+LONGEST_RETRY_S = 0.5
+REST_FRACTION = 0.1
+"""Each round repeats failed uploads. So the rounds slow down, by this part of the time without a change."""
 NO_PROGRESS_S = 30.0
-"""However much time is left, the rounds end if the same partitions have been missing for this long."""
-FAILING_S = 3.0
-"""The same, if uploads have failed in each round for this long. The pause then buys nothing."""
+"""The rounds end if the same partitions have been missing for this long, and no node was waiting for the store."""
+FAILING_S = 1.0
+"""The same, if the store keeps rejecting uploads (see `Health.is_rejected`). The pause then buys nothing."""
 NOTICE_S = 0.5
 """How long the steps RECORD and END are waited for. No record depends on them."""
 EXIT_S = 5.0
@@ -85,7 +97,9 @@ class Unstored:
     is_busy: bool = False
     """Whether waiting may help."""
     is_failing: bool = False
-    """Whether the store has refused some node's last upload."""
+    """Whether the store keeps rejecting some node's uploads."""
+    is_uploading: bool = False
+    """Whether some node waits for the store."""
 
     def add(self, names: Collection[str], *, is_busy: bool) -> None:
         self.names.update(names)
@@ -129,6 +143,8 @@ class LastUpload:
         self._missing: list[str] | None = None
         """What the last snapshot lacks. None until there is one, and again once the pause ends."""
         self._failure = ""
+        self._passing_error = ""
+        """Why the present step is being tried again."""
 
     async def stop(self) -> None:
         await self._tasks.end()
@@ -158,7 +174,7 @@ class LastUpload:
             async with self._parts.awake.timeout(limit_s):
                 await first_of(self._upload(scope), self._wait_for_change(scope))
         except (TimeoutError, KafkaError) as error:
-            self._failure = str(error) or "it takes too long"
+            self._failure = str(error) or self._passing_error or "it takes too long"
         finally:
             self._parts.lifecycle.is_in_last_upload = False
 
@@ -202,12 +218,11 @@ class LastUpload:
 
     async def _upload(self, scope: Scope) -> None:
         await self._partitions.cleaner.abandon()
-        async with self._parts.awake.timeout(ANSWER_S):
-            await self._store.claim.check()  # no other node pauses for a store that is down
+        await self._keep_trying(self._store.claim.check)  # no other node pauses for a store that is down
 
         if scope is Scope.NO_MAJORITY:
             if missing := await self._find_unrestorable():
-                await self._store.snapshots.amend_newest(missing)
+                await self._keep_trying(partial(self._store.snapshots.amend_newest, missing))
             self._missing = missing
             return
 
@@ -219,11 +234,34 @@ class LastUpload:
         await self._notify(scope, Step.END, missing)
         self._missing = missing
 
+    async def _keep_trying(self, step: Callable[[], Awaitable[Result]]) -> Result:
+        """Repeat a step until it works. The caller limits the time. Raises Rejected."""
+        backoff = Backoff(POLL_S, LONGEST_RETRY_S)
+        rejections = 0
+        self._passing_error = ""
+        while True:
+            try:
+                result = await step()
+            except Rejected:
+                rejections += 1
+                if rejections == REJECTED_TRIES:
+                    raise
+            except KafkaError as error:
+                if not self._passing_error:
+                    left_s = self._until_s - self._now_s()
+                    logger.warning("the stop waits up to %.0f s for the object store: %s", left_s, error)
+                self._passing_error = str(error)
+            else:
+                self._passing_error = ""
+                return result
+
+            await asyncio.sleep(backoff.advance_s())
+
     async def _upload_in_rounds(self, scope: Scope) -> Unstored:
         left_s = self._until_s - self._now_s()
         snapshot_s = min(max(LAST_SNAPSHOT_S, SNAPSHOT_FRACTION * left_s), left_s / 2)
         unstored = Unstored({EVERYTHING}, is_busy=True)
-        progress_s = worked_s = self._now_s()
+        changed_s = progress_s = worked_s = self._now_s()
         idle_rounds = 0
 
         with suppress(TimeoutError):
@@ -236,13 +274,15 @@ class LastUpload:
                         return found
 
                     if found.is_busy:
-                        progress_s = progress_s if found.names == unstored.names else began_s
+                        changed_s = changed_s if found.names == unstored.names else began_s
+                        progress_s = began_s if found.is_uploading else max(progress_s, changed_s)
                         worked_s = max(worked_s, progress_s) if found.is_failing else self._now_s()
                         unstored = found
                         if self._now_s() - worked_s >= FAILING_S:
                             break
 
-                        await asyncio.sleep(max(POLL_S, self._now_s() - began_s))
+                        rest_s = min(REST_FRACTION * (began_s - changed_s), LONGEST_RETRY_S)
+                        await asyncio.sleep(max(POLL_S, self._now_s() - began_s, rest_s))
         return unstored
 
     async def _run_round(self, scope: Scope) -> Unstored:
@@ -254,6 +294,7 @@ class LastUpload:
         for answer in answers.values():
             unstored.add(answer.missing, is_busy=answer.is_busy)
             unstored.is_failing |= answer.is_failing
+            unstored.is_uploading |= answer.is_uploading
         return unstored
 
     def _search_image(self, answered: Collection[int], *, is_for_all: bool) -> Steps[Unstored]:
@@ -289,20 +330,13 @@ class LastUpload:
         return listed({*unstored.names, *unnamed, *self._find_blocked().names})
 
     async def _store_snapshot(self, missing: list[str], scope: Scope) -> list[str]:
-        """Returns all that the snapshot lacks. Raises KafkaError."""
-        tries_left = SNAPSHOT_TRIES
-        while True:
-            try:
-                stale = await self._store.snapshots.store_last(missing, is_final=scope is Scope.CLUSTER)
-            except KafkaError:
-                tries_left -= 1
-                if not tries_left:
-                    raise
-                await asyncio.sleep(POLL_S)
-            else:
-                # While the cluster goes on, its next snapshot makes up for stale partitions.
-                lasting = [each for each in stale if scope is Scope.CLUSTER and each.topic != TRANSACTIONS_TOPIC]
-                return listed({*missing, *map(str, lasting)})
+        """Returns all that the snapshot lacks. Raises Rejected."""
+        store_last = partial(self._store.snapshots.store_last, missing, is_final=scope is Scope.CLUSTER)
+        stale = await self._keep_trying(store_last)
+
+        # While the cluster goes on, its next snapshot makes up for stale partitions.
+        lasting = [each for each in stale if scope is Scope.CLUSTER and each.topic != TRANSACTIONS_TOPIC]
+        return listed({*missing, *map(str, lasting)})
 
     async def _notify(self, scope: Scope, step: Step, missing: Iterable[str] = ()) -> None:
         with suppress(TimeoutError):
@@ -364,7 +398,8 @@ class LastUpload:
             applied_index=self._image.applied_index,
             missing=listed(unstored.names),
             is_busy=unstored.is_busy,
-            is_failing=self._store.are_uploads_failing,
+            is_failing=self._store.are_uploads_rejected,
+            is_uploading=self._store.is_uploading,
         )
 
     def _find_blocked(self) -> Unstored:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from simulation.brokers.stop_world import STOP_MISTAKES, StopWorld, play_stops
+from simulation.brokers.stop_world import LONG_DRAIN, PASSING, STOP_MISTAKES, Stops, StopWorld, play_stops
 from simulation.seeds import run_seeds
 from simulation.test_brokers import process  # noqa: F401
 
@@ -18,6 +18,12 @@ def test_a_clean_stop_leaves_everything_safe(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, range(seeds), StopWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
     assert outcome.statistics.records_read > 5 * seeds
+
+
+@pytest.mark.parametrize("trouble", PASSING)
+def test_a_store_that_is_throttled_gone_or_slow_gets_the_stops_time(process, trouble):  # noqa: F811
+    stops = Stops((1, 2, 3), (0, 0), trouble=trouble, given=LONG_DRAIN)
+    assert process.submit(play_stops, stops).result() == ("", "")
 
 
 @pytest.mark.parametrize("mistake", STOP_MISTAKES, ids=lambda mistake: mistake.name)

@@ -39,4 +39,6 @@ class LastUploadResponse:
     missing: list[str] = field(Array(String), "0+")
     is_busy: bool = field(Bool, "0+")
     is_failing: bool = field(Bool, "0+", tag=0)
-    """Whether the store has refused the node's last upload."""
+    """Whether the store keeps rejecting some of the node's uploads."""
+    is_uploading: bool = field(Bool, "0+", tag=1)
+    """Whether the node waits for the store, which is slow or has an error that may pass."""

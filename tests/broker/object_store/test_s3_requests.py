@@ -12,7 +12,8 @@ import pytest
 from support.external.buckets import s3_settings
 from support.nodes.embedded import settings
 
-from walrusmq.broker.object_store.bucket import BucketMissing, Refused, open_bucket
+from walrusmq.broker.object_store import store_options
+from walrusmq.broker.object_store.bucket import BucketMissing, Refused, Rejected, StoreError, open_bucket
 from walrusmq.certificates import make_certificates
 
 
@@ -68,3 +69,43 @@ async def test_a_listing_fails_with_the_same_kind_of_error_as_a_read(tmp_path: P
         finally:
             server.shutdown()
             await bucket.close()
+
+
+async def test_only_what_waiting_cant_mend_is_a_rejection(tmp_path: Path, monkeypatch) -> None:
+    lasting = ["301/PermanentRedirect", "400/ExpiredToken", "401/Unauthorized", "403/AccessDenied", "404/NoSuchBucket"]
+    lasting += ["404/NoSuchKey", "405/MethodNotAllowed", "413/EntityTooLarge"]
+    passing = ["400/RequestTimeout", "408/Timeout", "409/OperationAborted", "429/TooManyRequests", "500/InternalError"]
+    passing += ["502/BadGateway", "503/SlowDown", "504/GatewayTimeout", "507/StorageFull", "599/Unknown"]
+
+    class Store(BaseHTTPRequestHandler):
+        def do_PUT(self) -> None:
+            self.rfile.read(int(self.headers["content-length"]))
+            *_, status, code = self.path.split("/")
+            body = f"<Error><Code>{code}</Code></Error>"
+            self.wfile.write(f"HTTP/1.0 {status} No\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    async def is_rejected(key: str) -> bool:
+        with pytest.raises(StoreError) as raised:
+            await bucket.put(key, b"content")
+        return isinstance(raised.value, Rejected)
+
+    monkeypatch.setitem(store_options.RETRIES, "max_retries", 0)
+    with HTTPServer(("127.0.0.1", 0), Store) as server:
+        given = s3_settings(server.server_port)
+        bucket = open_bucket(given["remote.storage.url"], settings(tmp_path, **given))
+        threading.Thread(target=server.serve_forever, args=(0.02,)).start()
+        try:
+            assert [key for key in lasting + passing if await is_rejected(key)] == lasting
+        finally:
+            server.shutdown()
+
+    assert not await is_rejected("the store is restarting")
+    await bucket.close()
+
+
+async def test_a_folder_that_cant_be_made_is_a_rejection(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    bucket = open_bucket((tmp_path / "file" / "store").as_uri(), settings(tmp_path))
+    with pytest.raises(Rejected, match="can't be made"):
+        await bucket.get("one")
+    await bucket.close()

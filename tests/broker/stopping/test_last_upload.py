@@ -9,14 +9,15 @@ from support.metadata.made_up_images import image_with
 from support.nodes.embedded import Wire, batch_of, produce, settings
 from support.nodes.replicated_topic import replicated_topic
 from support.nodes.restores import commit, committed, kept, restored_node, url_of, values
+from support.timing.clocks import pausable
 from support.timing.futile_waits import no_clients_left
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Producer
 from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
-from walrusmq.broker.object_store import backlog, snapshots
-from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store import backlog, health, snapshots, uploads
+from walrusmq.broker.object_store.bucket import BucketMissing, Refused, StoreError, Throttled, UnreadableCopy
 from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot
 from walrusmq.broker.object_store.tails import Tails
@@ -139,6 +140,7 @@ async def test_no_node_pauses_for_a_store_that_is_down_or_while_a_majority_stays
                 await nodes[1].cluster.call(2, LastUploadRequest(step=step), PATIENCE_S * 1000)
 
         monkeypatch.setattr(nodes[1].object_store.claim, "check", refuse)
+        monkeypatch.setattr(sequence, "STOPPING_S", 1)
         await terminate(nodes, 1)
         await nodes.put(b"a")
         assert "without a last snapshot in the object store: it is down" in caplog.text
@@ -422,9 +424,15 @@ async def test_a_node_that_the_cluster_has_left_behind_amends_no_snapshot(tmp_pa
         assert await checked(tmp_path) == (["the latest records of y-0"], False)
 
 
-@pytest.mark.parametrize("failures", [last_upload.SNAPSHOT_TRIES - 1, last_upload.SNAPSHOT_TRIES])
-async def test_a_last_snapshot_is_tried_a_few_times(tmp_path, monkeypatch, caplog, failures):
-    errors = [StoreError("it is busy")] * failures
+@pytest.mark.parametrize(
+    ("error", "failures", "is_given_up"),
+    [(Refused, 2, False), (Refused, 3, True), (Throttled, 9, False), (StoreError, 9, False)],
+)
+async def test_a_last_snapshot_is_given_up_only_if_the_store_keeps_rejecting_it(
+    tmp_path, monkeypatch, caplog, error, failures, is_given_up
+):
+    monkeypatch.setattr(last_upload, "LONGEST_RETRY_S", last_upload.POLL_S)
+    errors = [error("not now")] * failures
     async with stored_cluster(tmp_path, 1) as nodes:
         snapshots = nodes[1].object_store.snapshots
         store_last = snapshots.store_last
@@ -439,7 +447,7 @@ async def test_a_last_snapshot_is_tried_a_few_times(tmp_path, monkeypatch, caplo
         await nodes.put(b"a")
         await terminate(nodes, 1)
 
-    assert (f"{ALARM} t-0" in caplog.text) == (failures == last_upload.SNAPSHOT_TRIES)
+    assert (f"{ALARM} t-0" in caplog.text) == is_given_up
 
 
 @pytest.mark.parametrize("is_stored", [True, False])
@@ -515,6 +523,41 @@ async def test_one_failure_in_a_long_upload_doesnt_end_the_rounds(tmp_path, monk
             patch.setattr(upload, "_until_s", PATIENCE_S)
             patch.setattr(upload, "_run_round", lambda _: asyncio.sleep(0, rounds.pop(0)))
             assert not (await upload._upload_in_rounds(last_upload.Scope.CLUSTER)).names
+
+
+async def test_one_nodes_rejected_uploads_dont_end_anothers_slow_ones(tmp_path, monkeypatch):
+    rounds = [last_upload.Unstored({"orders-0"}, is_busy=True, is_failing=True, is_uploading=True) for _ in range(6)]
+    rounds += [last_upload.Unstored(), last_upload.Unstored()]
+
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._stop.last_upload()
+        with monkeypatch.context() as patch:
+            patch.setattr(last_upload, "FAILING_S", 3 / 64)
+            patch.setattr(upload, "_now_s", lambda: -len(rounds) / 64)
+            patch.setattr(upload, "_until_s", PATIENCE_S)
+            patch.setattr(upload, "_run_round", lambda _: asyncio.sleep(0, rounds.pop(0)))
+            assert not (await upload._upload_in_rounds(last_upload.Scope.CLUSTER)).names
+
+
+async def test_only_repeated_rejections_during_the_pause_count(tmp_path, monkeypatch):
+    pause = pausable(monkeypatch)
+    async with stored_cluster(tmp_path, 1) as nodes:
+        store = nodes[1].object_store
+
+        def after(*errors):
+            for error in errors:
+                pause(health.REJECTING_S)
+                store.health.failed(uploads.OPERATION, error("no"))
+            return store.are_uploads_rejected, store.is_uploading
+
+        assert after(UnreadableCopy, UnreadableCopy) == (False, False)
+        assert after(Refused, Refused) == (True, False)
+        await store.pause()
+        assert after(Refused) == (False, False)
+        assert after(Throttled, Refused, StoreError) == (False, True)
+        assert after(BucketMissing, UnreadableCopy, Refused) == (True, False)
+        store.health.worked(uploads.OPERATION)
+        assert after() == (False, False)
 
 
 async def test_a_stale_partition_is_missing_only_if_no_later_snapshot_will_come(tmp_path, monkeypatch):

@@ -50,6 +50,15 @@ GROUP = "readers"
 LONG_DRAIN = (("drain.on.stop.ms", 570_000),)
 """As in the Helm chart. Of three nodes, the second would use it to wait for the first."""
 REFUSED_KEYS = {"refuse": "/tails/", "deny": "/"}
+PASSING: dict[str, dict[str, object]] = {
+    "throttle": {"throttled": "/"},
+    "throttle snapshots": {"throttled": "/snapshots/"},
+    "restart": {"is_gone": True},
+    "answer slowly": {"delay_s": 2.0},
+    "upload slowly": {"put_s": 35.0},
+}
+"""What the store does for the first `PASSING_S` of the stops."""
+PASSING_S = 40
 
 
 def _is_together(gap_s: float) -> bool:
@@ -69,7 +78,8 @@ class Stops(NamedTuple):
     trouble: str = ""
     """With "return" or "kill", the first node starts again or is killed.
 
-    The store may "hang", "refuse" tails, or "deny" all writes while it still answers reads.
+    The store may "hang", "refuse" tails, or "deny" all writes while it still answers reads. Or it has one of the
+    `PASSING` troubles.
     """
     given: tuple[tuple[str, int], ...] = ()
     store_delay_s: float = 0.005
@@ -122,6 +132,9 @@ class StopWorld(StoreWorld):
         troubles = ["", "", "", "hang", "refuse", "deny", *(["return", "return", "kill"] if nodes > 1 else [])]
         trouble = chance.choice(troubles)
         given = (chance.choice(settings),) if chance.random() < 0.4 else ()
+        if (passing := self.random("passing trouble")).random() < 0.2:
+            trouble, given, gaps_s = passing.choice(list(PASSING)), LONG_DRAIN, [0]
+
         return Stops(
             order=tuple(chance.sample(range(1, nodes + 1), nodes)),
             gaps_s=tuple(chance.choices(gaps_s, k=nodes - 1)),
@@ -198,6 +211,8 @@ class StopWorld(StoreWorld):
         self.statistics.faults[trouble or "only stops"] += 1
         self.bucket.delay_s = 3_600 if trouble == "hang" else self.stops.store_delay_s
         self.bucket.refused = REFUSED_KEYS.get(trouble, "")
+        if trouble in PASSING:
+            self._begin_passing_trouble(PASSING[trouble])
         if trouble == "return":
             self._lose_and_regain_majority()
         self._stop_all()
@@ -207,13 +222,23 @@ class StopWorld(StoreWorld):
         self.bucket.delay_s = 0.005
         self.bucket.refused = ""
 
+    def _begin_passing_trouble(self, state: dict[str, object]) -> None:
+        async def end_later() -> None:
+            await asyncio.sleep(PASSING_S)
+            vars(self.bucket).update(usual)
+
+        usual = {name: getattr(self.bucket, name) for name in state}
+        vars(self.bucket).update(state)
+        self.spawn(end_later())
+
     def _signal(self, machine: Machine) -> None:
         self._told_us[machine] = self.events.now_us
         machine.terminate(NEVER_US)
 
     def _await_exits(self) -> None:
+        limit_us = (4 * PASSING_S if self.stops.trouble in PASSING else 10) * US_PER_S
         while running := [machine for machine in self._told_us if machine.node]:
-            if late := [machine for machine in running if self.events.now_us - self._told_us[machine] > 10 * US_PER_S]:
+            if late := [machine for machine in running if self.events.now_us - self._told_us[machine] > limit_us]:
                 raise Violation(QUICK, f"{late} still runs")
             if ready := [machine for machine in self.machines if _is_paused_but_ready(machine)]:
                 raise Violation(UNREADY, f"{ready} refuses records")
@@ -316,7 +341,7 @@ class StopWorld(StoreWorld):
         errors = self._lines.having("keep the disks")
         left_out = self._lines.having("left out")
         is_held_back = self.stops.is_held_back
-        if trouble in ("", "return") and not is_held_back and (lost or errors or left_out):
+        if trouble in ("", "return", *PASSING) and not is_held_back and (lost or errors or left_out):
             raise Violation(WHOLE, f"lost: {lost}\n{errors}\n{left_out}")
         if trouble == "kill" and is_held_back:
             return  # at that level, no node speaks for another
@@ -362,7 +387,7 @@ STOP_MISTAKES = (
         "a node takes records during its last snapshot",
         Stops((1,), store_delay_s=0.03),
         WHOLE,
-        Edit(f"{LAST_UPLOAD}._store_snapshot", "tries_left = SN", "self._lease.is_paused = False; tries_left = SN"),
+        Edit(f"{LAST_UPLOAD}._store_snapshot", "stale = await", "self._lease.is_paused = False; stale = await"),
     ),
     StopMistake(
         "the pause ends before the lease",
@@ -374,13 +399,31 @@ STOP_MISTAKES = (
         "a snapshot doesn't say what it lacks",
         Stops((1,), trouble="refuse"),
         NAMED,
-        Edit(f"{LAST_UPLOAD}._store_snapshot", "store_last(missing,", "store_last((),"),
+        Edit(f"{LAST_UPLOAD}._store_snapshot", "store_last, missing,", "store_last, (),"),
     ),
     StopMistake(
         "the pause outlasts uploads that fail",
         Stops((1, 2), (IN_TURN,), trouble="deny", given=LONG_DRAIN),
         QUICK,
         Edit(f"{LAST_UPLOAD}._upload_in_rounds", "if found.is_failing", "if False"),
+    ),
+    StopMistake(
+        "throttling counts as a refusal",
+        Stops((1,), trouble="throttle", given=LONG_DRAIN),
+        WHOLE,
+        Edit("broker.object_store.health:Health.failed", "isinstance(error, Rejected)", "True"),
+    ),
+    StopMistake(
+        "a stop gives up on a store that restarts",
+        Stops((1,), trouble="restart", given=LONG_DRAIN),
+        WHOLE,
+        Edit(f"{LAST_UPLOAD}._keep_trying", "except Rejected", "except KafkaError"),
+    ),
+    StopMistake(
+        "a slow upload counts as no progress",
+        Stops((1,), trouble="upload slowly", given=LONG_DRAIN),
+        WHOLE,
+        Edit(f"{LAST_UPLOAD}._upload_in_rounds", "if found.is_uploading", "if False"),
     ),
     StopMistake(
         "an earlier stop's snapshot stays the newest",

@@ -31,7 +31,7 @@ from support.external.buckets import MemoryBucket
 from support.nodes.restores import decoded_snapshot
 
 from walrusmq.broker.object_store import availability, backlog, repairs, rewrites, snapshots
-from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.bucket import Refused, Throttled
 
 KEPT = "no record is lost while an intact copy exists"
 OWN = "a cluster serves no record of another cluster"
@@ -81,12 +81,20 @@ class _Bucket(MemoryBucket):
         self.used_us: dict[str, int] = {}
         self.refused = ""
         """If set, uploads fail whose keys have this part."""
+        self.throttled = ""
+        """The same, with an error that may pass."""
+        self.put_s = 0.0
+        """How much longer the upload of a segment or a tail takes."""
         self.rewrite_s = 0.0
         """How much longer the upload of a compacted segment takes."""
 
     async def put(self, key: str, data: Any) -> None:
         if self.refused and self.refused in key:
-            raise StoreError("the store refuses")
+            raise Refused("the store refuses")
+        if self.throttled and self.throttled in key:
+            raise Throttled("slow down")
+        if self.put_s and re.search("/(segments|tails)/", key):
+            await asyncio.sleep(self.put_s)
         if self.rewrite_s and re.search(r"/segments/.*/\d+-[1-9]", key):
             await asyncio.sleep(self.rewrite_s)
         await super().put(key, data)
