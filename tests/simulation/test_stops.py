@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from simulation.brokers.stop_world import LONG_DRAIN, PASSING, STOP_MISTAKES, Stops, StopWorld, play_stops
+from simulation.brokers.stop_world import LONG_DRAIN, PASSING, QUICK_SEEDS, STOP_MISTAKES, Stops, StopWorld, play_stops
 from simulation.seeds import run_seeds
 from simulation.test_brokers import process  # noqa: F401
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.timeout(0)
-@pytest.mark.parametrize("seeds", [6, pytest.param(500, marks=pytest.mark.repetition)])
+@pytest.mark.parametrize("seeds", [QUICK_SEEDS, pytest.param(500, marks=pytest.mark.repetition)])
 def test_a_clean_stop_leaves_everything_safe(process, seeds):  # noqa: F811
     outcome = process.submit(run_seeds, range(seeds), StopWorld).result()
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)

@@ -59,6 +59,8 @@ PASSING: dict[str, dict[str, object]] = {
 }
 """What the store does for the first `PASSING_S` of the stops."""
 PASSING_S = 40
+QUICK_SEEDS = 6
+"""The first seeds have none of those, which take long."""
 
 
 def _is_together(gap_s: float) -> bool:
@@ -132,7 +134,7 @@ class StopWorld(StoreWorld):
         troubles = ["", "", "", "hang", "refuse", "deny", *(["return", "return", "kill"] if nodes > 1 else [])]
         trouble = chance.choice(troubles)
         given = (chance.choice(settings),) if chance.random() < 0.4 else ()
-        if (passing := self.random("passing trouble")).random() < 0.2:
+        if (passing := self.random("passing trouble")).random() < 0.2 and self.seed >= QUICK_SEEDS:
             trouble, given, gaps_s = passing.choice(list(PASSING)), LONG_DRAIN, [0]
 
         return Stops(
