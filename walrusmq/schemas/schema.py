@@ -61,6 +61,8 @@ class FieldForm(NamedTuple):
     """For a timestamp that may be given as a number."""
     text_kinds: FieldKind = FieldKind(0)
     """What the text should spell, if the schema names that without enforcing it, as JSON Schema's ``format`` does."""
+    needs_text: bool = False
+    """Whether such a field is required, so that an empty cell can only be empty text."""
 
 
 class Schema(ABC):

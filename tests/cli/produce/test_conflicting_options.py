@@ -8,7 +8,6 @@ from datetime import UTC, timedelta, timezone
 import pytest
 from support.seeds import seeds
 
-from walrusmq.cli import main
 from walrusmq.cli.produce.csv_cells import CellReader
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.syntax import Syntax
@@ -58,87 +57,82 @@ def test_with_any_options_each_row_is_sent_whole_under_its_names_or_the_user_is_
     assert silent_loads > 5
 
 
-TEXT_COLUMNS = {
-    "Stufe": ["gold", "silver", "tin"],
-    "surname": ["Lee", "Öztürk", "O'Neil"],
-    "mail": ["ann@example.org", "Bo@example.org"],
-    "SKU": ["A-17", "b52", "7f3e"],
-}
-
-
-@pytest.mark.parametrize("seed", seeds(1, 100))
-def test_columns_replaces_a_header_that_stands_out_from_texts_but_no_row_that_is_like_them(seed):
-    chance = random.Random(seed)
-    for name, texts in TEXT_COLUMNS.items():
-        rows = [{"a": chance.choice(["Ann", "Bo"]), "b": chance.choice(texts)} for _ in range(chance.randint(2, 6))]
-        table = "".join(f"{row['a']},{row['b']}\n" for row in rows)
-
-        records, notes = load(f"Vorname,{name}\n{table}", columns=("a", "b"))
-        assert [json.loads(sent.value) for sent in records] == rows
-        assert "Line 1 ('Vorname', ...) is the header" in notes
-
-        with pytest.raises(BadInput, match="add --header-line 0"):
-            load(f"Kai,{chance.choice(texts)}\n{table}", columns=("a", "b"))
-
-
-@pytest.mark.parametrize("first_row", ["ann,gold", "ann,x1", "ann,n/a", "安,iron"])
-def test_columns_does_not_take_an_odd_first_row_for_a_header(first_row):
-    with pytest.raises(BadInput, match="--header-line 0 to send it"):
-        load(f"{first_row}\nBo,tin\nKai,gold\n", columns=("a", "b"))
-
-
 @pytest.mark.parametrize(
     ("text", "options", "cause", "remedy", "count"),
     [
+        ("Who,What\n", {"columns": ("a", "b")}, "--header-line 1 to leave", {"header_line": 1}, 0),
         ("Ann,gold\nBo,tin\n", {"columns": ("a", "b")}, "--header-line 0 to send it", {"header_line": 0}, 2),
         ("Who,What\nBo,tin\n", {"columns": ("a", "b")}, "--header-line 1 to leave", {"header_line": 1}, 1),
         ("al,user\nbo,admin\n", {"columns": ("user", "role")}, "--header-line 0 to send it", {"header_line": 0}, 2),
-        ("Staff\nAnn,x\n", {"columns": ("a", "b"), "header_line": 0}, "--skip-lines", {"skipped_lines": lines(1)}, 1),
         ("b,a\n1,2\n", {"columns": ("a", "b")}, "in the file's order", {"columns": ("b", "a")}, 1),
         ("A,B\n1,2\n", {"columns": ("a", "b"), "header_line": 0}, "use --header-line 1", {"header_line": 1}, 1),
         ("a,b\nx,1\ny,2\n", {"header_line": 2}, "use --header-line 1", {"header_line": 1}, 2),
         ("a,b\nx,1\ny,2\n", {"header_line": 2}, "add --skip-lines 1-1", {"skipped_lines": lines(1)}, 1),
-        ("a,b\nx,y\n", {"header_line": 1, "skipped_lines": lines(1)}, "use --header-line 0", {"header_line": 0}, 1),
+        ("a,b\nx,y\n", {"header_line": 1, "skipped_lines": lines(1)}, "or use 0", {"header_line": 0}, 1),
         ("a,b\n1,2\n", {"delimiter": ";"}, "use --delimiter ','", {"delimiter": ","}, 1),
         ("a,b\n1,2\n", {"delimiter": ";"}, "add --header-line 1", {"header_line": 1}, 1),
         ('a,b\n1,"x\ny\nz"\n2,w\n', {"skipped_lines": lines(3)}, "all of them", {"skipped_lines": lines(2, 4)}, 1),
         ('a,b\n"x\ny",1\n2,w\n', {"skipped_lines": lines(2)}, "skip 2-3", {"skipped_lines": lines(2, 3)}, 1),
-        ("a,é\n1,2\n", {"encoding": "cp1252"}, "is UTF-8", {"encoding": None}, 1),
+        ("a,é\n1,2\n", {"encoding": "cp1252"}, "valid UTF-8", {"encoding": None}, 1),
         ('{"a": 1}\n', {"format": "lines", "separator": b":"}, "add --format lines", {"is_chosen": True}, 1),
     ],
 )
 @pytest.mark.parametrize("size", [1, 1000])
-def test_a_contradiction_is_refused_with_a_remedy_that_works(text, options, cause, remedy, count, size):
-    with pytest.raises(BadInput, match=cause):
-        load(text, size=size, **options)
-    assert len(load(text, size=size, **options | remedy)[0]) == count
+def test_a_contradiction_gets_a_warning_with_a_remedy_that_works(text, options, cause, remedy, count, size):
+    _, notes = load(text, size=size, **options)
+    assert notes.startswith("Warning: ")
+    assert cause in notes
+
+    records, notes = load(text, size=size, **options | remedy)
+    assert len(records) == count
+    assert "Warning" not in notes
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "first"),
+    [
+        ("Vorname,Stadt\nAnna,Bonn\nOmar,Ulm\n", {"columns": ("name", "city")}, {"name": "Anna", "city": "Bonn"}),
+        ("lon,lat\n48,2\n", {"columns": ("lat", "lon")}, {"lat": "48", "lon": "2"}),
+        ("Sales,in EUR\nregion,2024\nnorth,5\n", {"header_line": 2}, {"region": "north", "2024": "5"}),
+        ("# exported\nid\n1\n", {"header_line": 1, "skipped_lines": lines(1)}, {"id": "1"}),
+        ('id,item\n1,"broken\n2,tea\n3,pipe 12"\n', {"skipped_lines": lines(2)}, {"id": "2", "item": "tea"}),
+        ("item\nNESCAFÉ®\n".encode("cp1252"), {"encoding": "cp1252"}, {"item": "NESCAFÉ®"}),
+        ("City, State\nReno, NV\n", {"delimiter": ";"}, {"City, State": "Reno, NV"}),
+    ],
+)
+def test_an_option_wins_over_what_the_file_seems_to_say(text, options, first):
+    assert json.loads(load(text, **options)[0][0].value) == first
+
+
+def test_columns_that_cant_fit_the_table_are_refused():
+    with pytest.raises(BadInput, match="--skip-lines if that is a title"):
+        load("Staff\nAnn,x\n", columns=("a", "b"), header_line=0)
 
 
 @pytest.mark.parametrize("rows_before", [0, 50])
-def test_a_line_with_a_stray_quote_can_be_skipped_but_not_half_a_row(rows_before):
+def test_a_line_with_a_stray_quote_can_be_skipped_and_half_a_row_gets_a_warning(rows_before):
     start = "a,b\n" + "1,x\n" * rows_before
     skipped = lines(rows_before + 2)
 
-    records, _ = load(start + '2,"big\n3,"y"\n4,"two\nlines"\n', skipped_lines=skipped)
-    assert len(records) == rows_before + 2
-    with pytest.raises(BadInput, match="leaves out only some"):
-        load(start + '"two\nlines",2\n', skipped_lines=skipped)
+    records, notes = load(start + '2,"big\n3,"y"\n4,"two\nlines"\n', skipped_lines=skipped)
+    assert (len(records), notes) == (rows_before + 2, "")
+    assert "leaves out only some" in load(start + '"two\nlines",2\n', skipped_lines=skipped, header_line=1)[1]
 
 
 @pytest.mark.parametrize(
     ("text", "options", "note"),
     [
-        ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "Line 1 ('Ann', ...) is the header"),
+        ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "line 1 ('Ann', ...) is the header"),
         ("b,a\n1,2\n", {"columns": ("a", "b"), "header_line": 1}, "line 1 has it as column 2"),
-        ("win,spam\nhi,ham\n", {"columns": ("text", "spam")}, "Line 1 ('win', ...) is the header"),
-        ("Who,Tier,\nAnn,gold,\nBo,tin,\n", {"columns": ("a", "b")}, "Line 1 ('Who', ...) is the header"),
-        ("First Name,Town\nAnn,Paris\n", {"columns": ("name", "city")}, "Line 1 ('First Name', ...) is the header"),
-        ("land,2022,2023\nPeru,5,7\n", {"columns": ("a", "b", "c")}, "Line 1 ('land', ...) is the header"),
+        ("win,spam\nhi,ham\n", {"columns": ("text", "spam")}, "line 1 ('win', ...) is the header"),
+        ("Who,Tier,\nAnn,gold,\nBo,tin,\n", {"columns": ("a", "b")}, "line 1 ('Who', ...) is the header"),
+        ("First Name,Town\nAnn,Paris\n", {"columns": ("name", "city")}, "line 1 ('First Name', ...) is the header"),
+        ("land,2022,2023\nPeru,5,7\n", {"columns": ("a", "b", "c")}, "line 1 ('land', ...) is the header"),
         ("id,name,login\n1,Ann,al\n", {"columns": ("id", "full_name", "name")}, "line 1 has it as column 2"),
         ("a,b\n1,ę\n", {"encoding": "gbk"}, "also valid UTF-8"),
         ("Ann,7\nBo,1\n", {"columns": ("a", "b"), "header_line": 1}, "Line 1 ('Ann', ...) is the header"),
         ("a,b\nAnn,x\nBo,y\n", {"skipped_lines": lines(1)}, "Line 2 is the header ('Ann'"),
-        ("a,b\nAnn,x\nBo,y\n", {"header_line": 2}, "line 1 has as many cells"),
+        ("a,b\nAnn,x\nBo,y\n", {"header_line": 2}, "line 1 is as wide"),
         ("\nAnn,x\nBo,y\n", {"header_line": 1}, "Line 2 is the header ('Ann'"),
         ("a,b\n" + "1,2\n" * 20, {"skipped_lines": lines(5, sys.maxsize)}, "has left out 17 lines"),
     ],
@@ -150,7 +144,8 @@ def test_lines_that_may_be_rows_are_left_out_with_a_note(text, options, note):
 @pytest.mark.parametrize(
     ("text", "options"),
     [
-        ("ID,Full Name\nx,Ann\n", {"columns": ("id", "name")}),
+        ("ID,Name\nx,Ann\n", {"columns": ("id", "name")}),
+        ("ID,Full Name\n1,Ann\n", {"columns": ("id", "name")}),
         ("Orders,\nid,name\nx,Ann\n", {"header_line": 2}),
         ("name\nLee, Ann\nRay, Bo\n", {"delimiter": ";"}),
         ("a,b\nGruß“,é\n".encode("cp1252"), {"encoding": "cp1252"}),
@@ -193,8 +188,18 @@ def test_the_dates_of_a_json_schema_are_read_as_the_options_say_and_otherwise_st
     assert cell_for(stamp, "2024-03-04 09:30") == "2024-03-04 09:30"
     assert cell_for(date, "04/03/2024", zone=TOKYO) == "04/03/2024"
     assert cell_for({"anyOf": [date, {"type": "string"}]}, "soon", ["%d/%m/%Y"]) == "soon"
-    with pytest.raises(ValueError, match="add --date-format"):
-        cell_for(date, "4 March", ["%d/%m/%Y"])
+
+
+def test_a_json_schemas_date_that_the_options_cant_read_stays_text():
+    stamp = {"type": "string", "format": "date-time"}
+    schema = JsonSchema.parse(json.dumps({"properties": dict.fromkeys("ab", stamp), "required": ["a"]}), {})
+    notes = []
+    cells = CellReader(schema.field_forms(), decimal=None, date_formats=(), zone=UTC, note=notes.append)
+
+    assert (cells.read({"a": "", "b": ""}), notes) == ({"a": ""}, [])
+    assert [cells.read({"a": text})["a"] for text in ("soon", "never")] == ["soon", "never"]
+    (note,) = notes
+    assert note.startswith("Warning: 'soon' in the column 'a' isn't a date")
 
 
 def cells_of(kind, *date_formats, zone=None, **options):
@@ -219,15 +224,7 @@ def test_a_pattern_may_have_its_zone_first(pattern, cell):
     assert cells_of(FieldKind.TIMESTAMP, pattern).read({"a": cell}) == {"a": "2024-03-04T00:00:00+09:00"}
 
 
-def test_a_pattern_neither_makes_up_a_year_nor_drops_a_date_or_a_zone_in_silence():
-    with pytest.raises(ValueError, match="has no year"):
-        cells_of(FieldKind.DATE, "%B").read({"a": "March"})
-
-    in_utc = {"a": "04/03/2024 09:30 UTC"}
-    assert cells_of(FieldKind.TIMESTAMP, "%d/%m/%Y %H:%M UTC", zone=UTC).read(in_utc)
-    with pytest.raises(ValueError, match="is in UTC"):
-        cells_of(FieldKind.TIMESTAMP, "%d/%m/%Y %H:%M UTC", zone=TOKYO).read(in_utc)
-
+def test_a_pattern_drops_no_date_in_silence():
     times = cells_of(FieldKind.TIME, "excel")
     times.read({"a": "0.25"})
     assert not list(times.closing_notes())
@@ -235,10 +232,22 @@ def test_a_pattern_neither_makes_up_a_year_nor_drops_a_date_or_a_zone_in_silence
     assert "lose their date" in next(times.closing_notes())
 
 
-@pytest.mark.parametrize(("pattern", "remedy"), [("%H:%M %p", "as %I"), ("%I:%M", "as %H"), ("%Y-%M-%d", "is %m")])
-def test_a_pattern_that_would_move_the_time_is_refused(pattern, remedy, capsys):
-    assert main(["produce", "t", "--date-format", pattern]) == 2
-    assert remedy in capsys.readouterr().err
+@pytest.mark.parametrize(
+    ("kind", "pattern", "cell", "read", "remedy"),
+    [
+        (FieldKind.TIME, "%H:%M %p", "13:30 PM", "13:30:00", "as %I"),
+        (FieldKind.TIME, "%I:%M", "09:30", "09:30:00", "as %H"),
+        (FieldKind.TIME, "%d %H:%M", "05 13:30", "13:30:00", "is %m"),
+        (FieldKind.DATE, "%B", "March", "1900-03-01", "add the year"),
+        (FieldKind.TIMESTAMP, "%Y-%m-%d UTC", "2024-03-04 UTC", "2024-03-04T00:00:00+09:00", "--time-zone UTC"),
+        (FieldKind.TIMESTAMP, "%Y-%m-%d GMT +9", "2024-03-04 GMT +9", "2024-03-04T00:00:00+09:00", None),
+    ],
+)
+def test_a_pattern_that_may_move_the_time_gets_one_warning(kind, pattern, cell, read, remedy):
+    notes = []
+    cells = cells_of(kind, pattern, zone=TOKYO, note=notes.append)
+    assert cells.read({"a": cell}) == cells.read({"a": cell}) == {"a": read}
+    assert [note.startswith("Warning: ") and remedy in note for note in notes] == [True] * bool(remedy)
 
 
 KAFKACTL = {"Partition": 0, "Offset": 0, "Key": "k", "Value": "tea", "Timestamp": "2026-01-31T12:00:00Z"}

@@ -46,6 +46,14 @@ def test_a_signal_is_answered_with_what_was_sent(broker: Broker, stop: signal.Si
     assert len(broker.records(stop.name)) == 2
 
 
+def test_the_rows_of_a_slow_table_are_sent_as_they_come(broker: Broker) -> None:
+    broker.create_topic("readings")
+    with producing(broker, "readings", "--format", "csv") as process:
+        for count, lines in enumerate((b"second,celsius\n1,21\n", b"2,22\n"), 1):
+            process.stdin.write(lines)
+            broker.wait_for(lambda count=count: len(broker.records("readings")) == count, timeout=PROCESS_PATIENCE_S)
+
+
 def test_the_count_is_exact_when_a_signal_hits_a_flood(broker: Broker) -> None:
     broker.create_topic("flood")
     with producing(broker, "flood") as process:

@@ -585,3 +585,24 @@ def test_a_made_up_name_is_reported_only_if_the_user_keeps_it():
 
     assert columns.name_cells(["1", "2", "3"]) == {"id": "1", "a": "2", "a_2": "3"}
     assert [note.partition(",")[0] for note in notes] == ["Column 3 repeats a name"]
+
+
+@pytest.mark.parametrize(
+    ("start", "options", "released"),
+    [
+        (b"name\nAnn\n", {"delimiter": ",", "header_line": 1}, 1),
+        (b"Ann\n", {"delimiter": ",", "header_line": 0}, 1),
+        (b"second;celsius\n1;21\n", {}, 1),
+        (b"who,tier\nAnn,gold\nBo,tin\nKai,tin\n", {}, 3),
+        (b"second,heat\ns,C\n", {}, 0),
+        (b"Readings\nof today\n", {}, 0),
+        (b"a,b;c\n1,2;3\n", {}, 0),
+    ],
+)
+def test_a_table_that_pauses_is_sent_if_its_layout_is_clear_and_else_the_user_is_told(start, options, released) -> None:
+    notes: list[str] = []
+    reader = RecordReader(Syntax("t", format="csv", **options), notes.append)
+    assert not list(reader.steps(start))
+
+    assert sum(len(step.numbers) for _ in range(2) for step in reader.release()) == released
+    assert sum("held back" in note for note in notes) == (not released)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -13,7 +11,7 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, Group, confirm_if_attended, json_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm_if_attended, json_option, show_result, tell, was_typed
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings.cluster import UP, replicas_warning
 from walrusmq.findings.placement import removal_warning
@@ -158,7 +156,7 @@ async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, boo
     from walrusmq.client.admin.admin import Admin
 
     request = UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records)
-    may_ask = not (yes or as_json) and _was_typed()
+    may_ask = not (yes or as_json) and was_typed()
     try:
         async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
             await remove_node(request, admin, as_json=as_json, may_ask=may_ask)
@@ -192,22 +190,6 @@ def recover(
     from walrusmq.cli.nodes.recover import recover
 
     return recover(data_dir, config, lost, is_moved=moved, is_sure=yes, as_json=as_json)
-
-
-def _was_typed() -> bool:
-    """Whether a person may have started this command on a terminal.
-
-    A script inherits its user's terminal too. But only a typed command leads the terminal's foreground process group.
-    """
-    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
-        return False
-
-    try:
-        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpid()
-    except OSError:  # no shell controls this terminal
-        return True
-    except AttributeError:  # Windows has no process groups, so it could be a script
-        return False
 
 
 async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool, may_ask: bool = False) -> None:

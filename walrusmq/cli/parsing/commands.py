@@ -232,6 +232,22 @@ def confirm(question: str) -> None:
         click.confirm(printable(question), abort=True, err=True)
 
 
+def was_typed() -> bool:
+    """Whether a person may have started this command on a terminal.
+
+    A script inherits its user's terminal too. But only a typed command leads the terminal's foreground process group.
+    """
+    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
+        return False
+
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpid()
+    except OSError:  # no shell controls this terminal
+        return True
+    except AttributeError:  # Windows has no process groups, so it could be a script
+        return False
+
+
 def confirm_if_attended(question: str, timeout_s: float) -> None:
     """Like `confirm`, on a POSIX terminal. It returns if nobody answers in time, or if the input ends."""
     import select

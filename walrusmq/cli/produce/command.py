@@ -19,9 +19,10 @@ from walrusmq.cli.parsing.paths import ExpandedFile
 from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import Deliveries, sending
 from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
+from walrusmq.cli.produce.notices import Notices
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, format_of
-from walrusmq.cli.produce.record_input import PAUSE_S, Input
+from walrusmq.cli.produce.record_input import MAX_AHEAD_S, PAUSE_S, Input
 from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.topic_fit import RetentionWatch, TopicFit
@@ -43,10 +44,12 @@ Cells stay text, unless --schema gives their types. An empty cell is then null, 
 except in text. `--rename-column 'Unit Price=unit_price'` or `--columns id,unit_price` renames columns to match the
 schema. A JSON Schema's `date` and `date-time` cells are converted only with --date-format or --time-zone.
 
-An option that contradicts the file is refused, and the error names the remedy. For example, --columns replaces the
-header, so it needs --header-line if the first line could also be a row. A line that has some of the names, or stands
-out as 'Tier' does above 'gold' and 'tin', is taken for the header, with a note if in doubt. So give --header-line 0
-for each file without a header.
+An option wins over what the file seems to say. If the two disagree, a warning names the remedy before anything is sent,
+and a command that you have typed asks whether to go on. For example, --columns replaces the first line, which may be
+a row. So give --header-line 0 for a file without a header, and --header-line 1 to confirm that it has one.
+
+--dry-run shows how the input is read: its first five records, and their number. It contacts the cluster only to fetch
+a --schema, so it doesn't check the topic's own limits.
 
 With --format, --json only prints JSON, and the input isn't read as a dump.
 """
@@ -55,6 +58,7 @@ EXAMPLES = """
     walrusmq produce orders -i lines.txt               # a record for each line
     walrusmq produce orders -K : < pairs.txt           # lines such as key:value
     walrusmq produce orders -i orders.csv --key-field id
+    walrusmq produce orders -i orders.csv --dry-run    # only show the first records
     walrusmq produce photos -k cat --file cat.jpg -H type=image/jpeg
     walrusmq consume orders --json | walrusmq produce copy --json
 """
@@ -107,6 +111,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
 @click.option("--key-field", "--key-column", metavar="NAME", help="The JSON field or CSV column with the key.")
 @rare_option("--encoding", callback=_encoding, metavar="NAME", help="The input's encoding, such as cp1252.")
 @csv_options
+@click.option("-n", "--dry-run", is_flag=True, help="Check the input, show its first records, and send nothing.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option(
     "--json",
@@ -143,6 +148,7 @@ async def produce(
     key_field: str | None,
     encoding: str | None,
     file: BinaryIO | None,
+    dry_run: bool,
     tombstone: bool,
     as_json: bool,
     content_only: bool,
@@ -211,6 +217,7 @@ async def produce(
     if encode is not None:
         syntax = syntax._replace(encode=encode, field_forms=encode.field_forms() if syntax.format == "csv" else None)
 
+    unencoded = given.copy()
     for index, sent in enumerate(given):
         try:
             given[index] = sent if encode is None or sent.value is None else sent._replace(value=encode(sent.value))
@@ -223,6 +230,10 @@ async def produce(
         raise Failed(str(error)) from None
 
     defaults = InputRecord(None if key is None else os.fsencode(key), None, headers, partition)
+    if dry_run:
+        await _try_out(unencoded, records, syntax, defaults, as_json=as_json)
+        return
+
     async with Admin(bootstrap) as admin, sending(producer, topic, "value" if given else "line") as deliveries:
         target = Target(admin, topic, defaults, keeps_partitions=not repartition)
         for number, sent in enumerate(given, 1):
@@ -230,7 +241,8 @@ async def produce(
             await deliveries.send_step(target.placed(Step.of([(number, *sent)])))
         if not given:
             try:
-                await _send_input(records, syntax, target, deliveries, TopicFit(compression, defaults.key))
+                fit = TopicFit(compression, defaults.key)
+                await _send_input(records, syntax, target, deliveries, fit, may_ask=not as_json)
             finally:
                 target.warn()
 
@@ -268,30 +280,55 @@ async def _whole(file: BinaryIO) -> bytes:
     return bytes(content)
 
 
-async def _send_input(
-    file: BinaryIO | None, syntax: Syntax, target: Target, deliveries: Deliveries, fit: TopicFit
-) -> None:
+def _open_input(file: BinaryIO | None) -> Input:
     stream = file or sys.stdin
     if stream is None:
         raise Failed("there is no value to send, and standard input is closed")
-    if is_typed := stream.isatty():
+    if stream.isatty():
         click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
+    return Input(stream.fileno())
 
-    source = Input(stream.fileno())
+
+async def _try_out(
+    given: list[InputRecord], file: BinaryIO | None, syntax: Syntax, defaults: InputRecord, *, as_json: bool
+) -> None:
+    from walrusmq.cli.produce.dry_run import DryRun
+
+    run = DryRun(syntax.topic, defaults, as_json=as_json)
+    for number, sent in enumerate(given, 1):
+        run.add(f"record {number}", sent)
+    if not given:
+        await run.read(_open_input(file), syntax)
+    run.finish()
+
+
+async def _send_input(
+    file: BinaryIO | None, syntax: Syntax, target: Target, deliveries: Deliveries, fit: TopicFit, *, may_ask: bool
+) -> None:
+    source = _open_input(file)
+    is_typed = (file or sys.stdin).isatty()
     is_plain = not (file or syntax.as_json or syntax.separator or syntax.encode or syntax.format != "lines")
-    needed = 0 if is_plain and not syntax.encoding and not source.is_gzip_file() else await source.check(syntax, fit)
+    notices = Notices()
 
-    reader = RecordReader(syntax, note=lambda text: tell(text, err=True))
+    needed = 0
+    if not is_plain or syntax.encoding or source.is_gzip_file():
+        needed = await source.check(syntax, fit, notices.show_if_warning)
+    if may_ask:
+        notices.confirm()
+
+    reader = RecordReader(syntax, notices.show)
+    loop = asyncio.get_running_loop()
+    held_until_s = loop.time() + MAX_AHEAD_S
     retention = RetentionWatch(target.admin, syntax.topic)
     records = 0
     while True:
         chunk = await source.read(PAUSE_S)
         deliveries.check()
-        if chunk is None:
+        if chunk is None and loop.time() < held_until_s:
             continue
 
         progress = source.progress()
-        for step in reader.steps(chunk):
+        for step in reader.release() if chunk is None else reader.steps(chunk):
             if not records or step.count_partitions() > needed:
                 deliveries.unit = reader.unit
                 needed = max(needed, step.count_partitions())
@@ -307,7 +344,7 @@ async def _send_input(
                 BAR.show(f"sending: {counted(records, 'record')}", *progress)
             await asyncio.sleep(0)
 
-        if not chunk:
+        if chunk == b"":
             return
 
 

@@ -7,9 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
+from functools import cache
 
 from walrusmq.cli.produce.csv_layout import NO_VALUES
 from walrusmq.cli.produce.csv_options import FINE_MARKS
+from walrusmq.cli.produce.notices import Note, warning
 from walrusmq.schemas.json_text import read_exactly, shown
 from walrusmq.schemas.schema import FieldForm, FieldKind
 
@@ -48,8 +50,7 @@ _GROUPED = re.compile(r"[-+]?[1-9][0-9]{0,2}([,.' ])[0-9]{3}(?:\1[0-9]{3}){0,30}
 _DIGITS = re.compile(r"[0-9]+")
 _OFFSET = re.compile(r"Z|[-+][0-9]{2}:?[0-9]{2}(?::?[0-9]{2})?")
 _NUMERIC_PARTS = re.compile(r"%z|(?:%[YymdjHIMSfGVUWuw]|[0-9])+")
-_WITH_YEAR = re.compile("%[YyGcxs]")
-_SAYS_UTC = re.compile(r"(?:[0-9] ?Z|UTC|GMT)(?![-+A-Za-z])")
+_SAYS_UTC = re.compile(r"(?:[0-9] ?Z|UTC|GMT)(?! ?[-+][0-9]|[A-Za-z])")
 _BASIC_DATE = re.compile(r"[12][0-9]{3}(?:0[1-9]|1[0-2])[0-3][0-9](?:[0-9]{4}|[0-9]{6})?")
 _YEAR_FIRST = re.compile(r"\A([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})(?=\Z|[ T])")
 _ISO_START = re.compile(r"[0-9]{4}-?[0-9W]{2,3}-?[0-9]{1,2}(?:\Z|[ T])")
@@ -60,7 +61,10 @@ _RFC_3339 = re.compile(r"[0-9-]{10}T[0-9:]{8}(?:\.[0-9]{1,9})?(?:Z|[-+][0-9]{2}:
 
 
 class CellReader:
-    """Turns rows into the JSON that a schema takes. ``decimal`` is None unless the user has named the mark."""
+    """Turns rows into the JSON that a schema takes. ``decimal`` is None unless the user has named the mark.
+
+    ``note`` gets one warning of each kind, for cells that contradict an option.
+    """
 
     def __init__(
         self,
@@ -71,6 +75,7 @@ class CellReader:
         zone: tzinfo | None,
         thousands: str | None = None,
         clock_change: str | None = None,
+        note: Note = lambda _: None,
     ) -> None:
         self._forms = {name: _with_dates(form, date_formats, zone) for name, form in forms.items()}
         self._decimal = decimal
@@ -78,7 +83,9 @@ class CellReader:
         self._zone = zone
         self._thousands = thousands
         self._clock_change = clock_change
+        self._note = note
 
+        self._warned: set[str] = set()
         self._used_formats = {RAW}
         self._has_used_zone = False
         self._rounded = ""
@@ -106,14 +113,24 @@ class CellReader:
             text = cell.strip()
             if not cell and form.is_nullable:
                 typed[name] = None
-            elif FieldKind.TEXT in form.kinds:
+            elif FieldKind.TEXT in form.kinds or (form.needs_text and not text):
                 typed[name] = cell
             elif text:  # an empty cell gets the field's default
                 try:
                     typed[name] = self._value(text, form)
                 except ValueError as error:
-                    raise ValueError(f"{shown(text)} in the column {shown(name)} {error}") from None
+                    problem = f"{shown(text)} in the column {shown(name)} {error}"
+                    if not form.text_kinds:
+                        raise ValueError(problem) from None
+
+                    self._warn_once(f"text in {name}", f"{problem}. Such cells are sent as they are")
+                    typed[name] = cell
         return typed
+
+    def _warn_once(self, kind: str, text: str) -> None:
+        if kind not in self._warned:
+            self._warned.add(kind)
+            self._note(warning(text))
 
     def _value(self, text: str, form: FieldForm) -> object:
         kinds = form.kinds
@@ -236,9 +253,9 @@ class CellReader:
         if len(patterns) > 1:
             raise ValueError(f"fits both {shown(patterns[0])} and {shown(patterns[1])}: give only one as --date-format")
 
-        needs_year = FieldKind.TIME not in form.kinds
-        if needs_year and patterns and patterns[0] not in (RAW, EXCEL) and not _WITH_YEAR.search(patterns[0]):
-            raise ValueError(f"has no year by {shown(patterns[0])}, but its field needs one: add it to the cells")
+        if patterns and patterns[0] not in (RAW, EXCEL):
+            for loss in _find_lost_parts(patterns[0], needs_date=FieldKind.TIME not in form.kinds):
+                self._warn_once(loss, loss)
         return next((moment for moment, pattern in fitting.items() if pattern in patterns), None)
 
     def _with_zone(self, moment: datetime, text: str) -> datetime:
@@ -251,7 +268,8 @@ class CellReader:
         before = moment.replace(tzinfo=self._zone)
         after = before.replace(fold=1)
         if before.utcoffset() and _SAYS_UTC.search(text):  # a pattern may have the zone as plain text
-            raise ValueError("is in UTC, unlike --time-zone: use --time-zone UTC, or %z for a Z in --date-format")
+            advice = "use --time-zone UTC, or %z for a Z in --date-format"
+            self._warn_once("UTC", f"{shown(text)} says that it is in UTC, but is read by --time-zone: {advice}")
         if self._clock_change is None and before.utcoffset() != after.utcoffset():
             raise ValueError(
                 f"is skipped or repeated when the clocks change: add --clock-change before for {before:%z}, or "
@@ -265,6 +283,19 @@ def _with_dates(form: FieldForm, date_formats: Sequence[str], zone: tzinfo | Non
     """A schema that takes any text for a date gets the cell as it is, unless an option says how to read it."""
     is_meant = date_formats or (zone is not None and FieldKind.TIMESTAMP in form.text_kinds)
     return form._replace(kinds=form.text_kinds) if form.text_kinds and is_meant else form
+
+
+@cache
+def _find_lost_parts(pattern: str, *, needs_date: bool) -> list[str]:
+    """strptime drops or makes up a part of the time if these don't come together."""
+    letters = set(re.findall("%(.)", pattern))
+    applies = {
+        "ignores AM and PM: with %p, write the hour as %I": "p" in letters and "I" not in letters,
+        "reads 12:30 as 00:30: add %p, or write the hour as %H": "I" in letters and "p" not in letters,
+        "has a day but no month: the month is %m, and %M is the minute": "d" in letters and letters.isdisjoint("mbBj"),
+        "has no year, so 1900 is sent: add the year to the cells": needs_date and letters.isdisjoint("YyGcxs"),
+    }
+    return [f"--date-format {pattern} {loss}" for loss in applies if applies[loss]]
 
 
 def _in_format(text: str, pattern: str) -> datetime:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import re
 from collections import Counter
-from collections.abc import Sequence
 from contextlib import suppress
 from enum import IntEnum, auto
 from itertools import pairwise
@@ -25,6 +24,8 @@ _WITH_COMMA = re.compile(r"-?[0-9]{1,30},[0-9]{1,30}")
 _WITH_POINT = re.compile(r"-?[0-9]{1,30}\.[0-9]{1,30}")
 _QUOTED_WORDS = re.compile(r'"[^"]*+"(?> "[^"]*+")++\s*+')
 
+ENOUGH_ROWS = 4
+"""A header, a row of units, and the two rows that expose them."""
 MAX_YEARS_APART = 10
 """Two numbers that are further apart don't look like the years of neighbouring columns."""
 
@@ -57,24 +58,6 @@ def is_data(cell: str) -> bool:
     """Whether a cell is a number, a date or an address, which nobody uses as a column's name."""
     is_numbers = {*map(classify, cell.split())} == {Kind.NUMBER}
     return is_numbers or classify(cell) is Kind.NUMBER or _ADDRESS.fullmatch(cell) is not None
-
-
-def _is_code(cell: str) -> bool:
-    """Whether a cell has a digit, as most ids do, or is an address."""
-    return any(map(str.isdigit, cell)) or is_data(cell)
-
-
-def _stands_out(name: str, column: Sequence[str]) -> bool:
-    """Whether the cells below a name are all codes, or all begin in the other letter case."""
-    cells = [cell for cell in column if classify(cell) is not Kind.EMPTY]
-    if len(cells) < 2:
-        return False
-    if all(map(_is_code, cells)):
-        return True
-
-    if name[0].isupper():
-        return all(cell[0].islower() for cell in cells)
-    return name[0].islower() and all(cell[0].isupper() for cell in cells)
 
 
 class Sample:
@@ -170,19 +153,11 @@ class Sample:
         kinds = self._rows.get(line, [])
         return len(kinds) == self.shape[1] and Kind.EMPTY not in kinds and Kind.NUMBER not in kinds
 
-    def is_unlike_rows_below(self, line: int) -> bool:
-        """Whether this row stands out as a header does. A code, or a text that comes again below, speaks for data."""
-        if self.count_numbered(line) or self.has_series_of_names(line):
-            return True
-
-        names = self._texts.get(line, [])
-        rows = [cells for cells in self._rows_below(line) if len(cells) == len(names)]
-        columns = [(name, [cells[at] for cells in rows]) for at, name in enumerate(names)]
-        columns = [(name, column) for name, column in columns if name or any(column)]
-
-        if any(classify(name) is Kind.EMPTY or _is_code(name) or name in column for name, column in columns):
+    def is_plain_table(self) -> bool:
+        """Whether a few rows already show the layout: all are alike, and they are several, or names above numbers."""
+        if not self._rows or self.shape[0] < len(self._rows):
             return False
-        return any(_stands_out(name, column) for name, column in columns)
+        return len(self._rows) >= ENOUGH_ROWS or bool(self.count_numbered(min(self._rows)))
 
     def count_numbered(self, line: int) -> int:
         """The length of the longest column of numbers that this row gives a name to. 0 if it has a number itself."""

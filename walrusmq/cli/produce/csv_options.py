@@ -79,20 +79,7 @@ def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ..
             datetime.strptime(datetime.now(UTC).strftime(pattern), pattern)
         except (ValueError, re.error):
             raise click.BadParameter("it must be raw, %s, excel, or a pattern such as %d/%m/%Y, without %Z") from None
-
-        _refuse_lost_parts(pattern)
     return patterns
-
-
-def _refuse_lost_parts(pattern: str) -> None:
-    """strptime drops or makes up a part of the time if these don't come together."""
-    letters = set(re.findall("%(.)", pattern))
-    if "p" in letters and "I" not in letters:
-        raise click.BadParameter(f"{pattern} would ignore AM and PM: with %p, write the hour as %I")
-    if "I" in letters and "p" not in letters:
-        raise click.BadParameter(f"{pattern} would read 12:30 as 00:30: add %p, or write the hour as %H")
-    if "d" in letters and letters.isdisjoint("mbBj"):
-        raise click.BadParameter(f"{pattern} has a day but no month: the month is %m, and %M is the minute")
 
 
 def _zone(_: click.Context, __: click.Parameter, text: str | None) -> tzinfo | None:

@@ -60,6 +60,7 @@ class RowConverter:
                 zone=syntax.zone,
                 thousands=syntax.thousands,
                 clock_change=syntax.clock_change,
+                note=note,
             )
 
     def convert(self, cells: list[str]) -> Flat:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import NoReturn
 
 from walrusmq.cli.produce import csv_conflicts
@@ -20,6 +21,7 @@ from walrusmq.cli.produce.csv_layout import (
     find_delimiter,
     is_data,
 )
+from walrusmq.cli.produce.notices import warning
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.text.saved_text import UnreadableText
 from walrusmq.schemas.json_text import shown
@@ -74,7 +76,8 @@ class CsvReader:
         """The skipped lines among the sample. They are followed once the delimiter is known."""
         self._held_characters = 0
         self._is_header_after_skip = False
-        self._skipped_quotes = csv_conflicts.SkippedQuotes()
+        self._skipped_quotes = csv_conflicts.SkippedQuotes(note)
+        self._has_told_of_sample = False
         self._sampled_lines = 0
         self._sampled_characters = 0
         self._unsplit: list[str] = []
@@ -133,12 +136,10 @@ class CsvReader:
         return ()
 
     def skip(self, number: int, content: bytes) -> None:
-        """Leave out a line. Raises UnreadableText if a row or the header needs it."""
+        """Leave out a line."""
         if number == self._header_line:
-            raise UnreadableText(
-                f"line {number} is both the --header-line and in --skip-lines: "
-                "to send the rows without their header, use --header-line 0"
-            )
+            cause = f"line {number} is both the --header-line and in --skip-lines, so a later line is the header"
+            self._note(warning(f"{cause}: count all lines for --header-line, or use 0 to send rows without a header"))
 
         line = content.decode(errors="replace")
         if self._sample is None:
@@ -149,11 +150,37 @@ class CsvReader:
 
     def _follow_skipped(self, number: int, line: str) -> None:
         if self._begun:
-            raise UnreadableText(csv_conflicts.describe_cut_row(self.line, "all of them"))
+            self._skipped_quotes.warn(self.line, "all of them")
+            return
 
         self._is_header_after_skip |= not self._names and bool(line.strip())
         if self._has_quotes is not False:
             self._skipped_quotes.skip(number, line, self._delimiter or ",")
+
+    def release(self) -> Iterator[list[str]]:
+        """The input has paused. Yield the sample's rows if more lines wouldn't change how they are read."""
+        has_rows = self._sampled_lines > (self._header_line != 0)
+        if self._sample is None or not has_rows:
+            return
+
+        if self._is_layout_known(self._sample):
+            yield from self._read_sample()
+        elif not self._has_told_of_sample:
+            self._has_told_of_sample = True
+            self._note(
+                f"The rows are held back until their layout is clear, or {SAMPLE_LINES} lines have come. "
+                "With --delimiter and --header-line, each is sent as it comes."
+            )
+
+    def _is_layout_known(self, sample: Lines) -> bool:
+        if self._delimiter and self._header_line is not None:
+            return True
+
+        with suppress(UnreadableText):  # later rows may show which delimiter it is
+            return Sample(
+                sample, self._delimiter or find_delimiter(sample, self._quoting), self._quoting
+            ).is_plain_table()
+        return False
 
     def finish(self) -> Iterator[list[str]]:
         """Yield the remaining rows. Raises UnreadableText."""
@@ -227,7 +254,7 @@ class CsvReader:
         if has_text:
             self._check_ending(number, line, cells)
         if has_text and not self._names and self._header_line == 0:
-            csv_conflicts.check_first_row(self.line, cells, self._new_names.in_order)
+            csv_conflicts.check_first_row(self.line, cells, self._new_names.in_order, self._note)
             self._name_columns([""] * len(cells), len(cells))
 
         if has_text and not self._names:
@@ -408,7 +435,7 @@ class CsvReader:
     def _compare_header_with_options(self, names: list[str]) -> None:
         if self._above:
             above = Sample(self._above, self._delimiter or ",", self._quoting)
-            csv_conflicts.check_lines_above(self.line, names, above, self._start, self._note)
+            csv_conflicts.check_lines_above(self.line, names, above, self._note)
 
         if given := self._new_names.in_order:
             is_guessed = self._header_line is None

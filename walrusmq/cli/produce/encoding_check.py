@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable
 
-from walrusmq.runtime.text.saved_text import UnreadableText
+from walrusmq.cli.produce.notices import warning
 
 ENOUGH_CHARACTERS = 16
 """Text in another encoding doesn't begin with so many valid characters of UTF-8 beyond ASCII by chance."""
@@ -23,7 +23,7 @@ class EncodingCheck:
         self._has_text = False
 
     def feed(self, data: bytes, *, is_last: bool) -> None:
-        """Raises UnreadableText."""
+        """Take the next bytes of the input."""
         if self._is_settled:
             return
 
@@ -43,12 +43,5 @@ class EncodingCheck:
         if self._characters < (1 if is_all_valid else ENOUGH_CHARACTERS):
             return
 
-        if self._characters < ENOUGH_CHARACTERS and _is_multibyte(self._encoding):
-            self._note(f"The text is also valid UTF-8. If it is meant as that, leave out --encoding {self._encoding}.")
-            return
-        raise UnreadableText(f"the text is UTF-8, which --encoding {self._encoding} would garble: leave that out")
-
-
-def _is_multibyte(encoding: str | None) -> bool:
-    """A few Chinese, Japanese or Korean characters may well be valid UTF-8 by chance."""
-    return encoding is not None and len("\N{CJK UNIFIED IDEOGRAPH-5B57}".encode(encoding, "ignore")) > 1
+        self._is_settled = True
+        self._note(warning(f"the text is also valid UTF-8. If it is that, leave out --encoding {self._encoding}"))

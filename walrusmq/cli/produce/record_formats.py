@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.produce.encoding_check import EncodingCheck
 from walrusmq.cli.produce.gzip_input import Unpacker
 from walrusmq.cli.produce.json_values import JsonSplitter, end_of_leading_json, on_one_line
+from walrusmq.cli.produce.notices import warning
 from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, OtherJson, fields_of, missing_key
 from walrusmq.cli.produce.record_steps import RECORDS_PER_STEP, Flat, Numbered, Step, in_steps
 from walrusmq.cli.produce.syntax import Syntax
@@ -84,11 +86,22 @@ class RecordReader:
 
     def steps(self, chunk: bytes) -> Iterator[Step]:
         """Yield the records that this chunk completes. An empty chunk is the end. Raises BadInput."""
-        try:
+        with self._naming_the_line():
             for piece in self._unpacker.feed(chunk):
                 yield from self._parse(piece, is_last=False)
             if not chunk:
                 yield from self._parse(b"", is_last=True)
+
+    def release(self) -> Iterator[Step]:
+        """The input has paused. Yield the rows that needn't be held back any longer. Raises BadInput."""
+        if self._table is not None and self._rows is not None:
+            with self._naming_the_line():
+                yield from in_steps(map(self._rows.convert, self._table.release()))
+
+    @contextmanager
+    def _naming_the_line(self) -> Iterator[None]:
+        try:
+            yield
         except UnreadableText as error:
             raise BadInput(str(error)) from None
         except BadRecord as error:
@@ -103,7 +116,7 @@ class RecordReader:
         return self._first_line if splitter is None else splitter.line
 
     def _warn_of_record(self, text: str) -> None:
-        self._note(f"Warning: line {self._line} {text}.")
+        self._note(warning(f"line {self._line} {text}"))
 
     def _parse(self, piece: bytes, *, is_last: bool) -> Iterator[Step]:
         self._encoding_check.feed(piece, is_last=is_last)
@@ -201,7 +214,7 @@ class RecordReader:
                 self._has_text = True
                 self._first_line = number
                 self._warn_of_spread_json(line)
-                self._refuse_cut_json(line)
+                self._warn_of_cut_json(line)
                 return
 
     def _warn_of_spread_json(self, line: bytes) -> None:
@@ -210,15 +223,15 @@ class RecordReader:
         if not self._syntax.is_chosen and (is_spread or bare.startswith(b"[{")):
             self._note("The input looks like JSON, but each line becomes a record. --format json sends each value.")
 
-    def _refuse_cut_json(self, line: bytes) -> None:
+    def _warn_of_cut_json(self, line: bytes) -> None:
         separator = self._syntax.separator
         if not separator or self._syntax.is_chosen or separator not in line:
             return
 
         if line.index(separator) < end_of_leading_json(line):
-            raise BadRecord(
-                f"has {os.fsdecode(separator)!r} inside JSON, which --key-separator would cut: use another "
-                "separator, or --format jsonl with --key-field. To cut it there, add --format lines"
+            self._warn_of_record(
+                f"has {os.fsdecode(separator)!r} inside JSON, which --key-separator cuts: use another "
+                "separator, or --format jsonl with --key-field. If it is meant so, add --format lines"
             )
 
     def _from_lines(self, first: int, lines: list[bytes]) -> Iterator[Flat]:

@@ -11,6 +11,7 @@ from collections import deque
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.processes.streams import thread_reader
 from walrusmq.cli.produce.gzip_input import GZIP
+from walrusmq.cli.produce.notices import Note
 from walrusmq.cli.produce.record_formats import RecordReader
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.topic_fit import TopicFit
@@ -58,12 +59,12 @@ class Input:
     def is_gzip_file(self) -> bool:
         return self.peek().startswith(GZIP)
 
-    async def check(self, syntax: Syntax, fit: TopicFit | None = None) -> int:
+    async def check(self, syntax: Syntax, fit: TopicFit | None = None, note: Note = lambda _: None) -> int:
         """Check all of a file, or the start of a pipe, and leave it to be read again. Raises BadInput.
 
         ``fit`` measures each record. Returns the number of partitions that the checked records need.
         """
-        reader = RecordReader(syntax)
+        reader = RecordReader(syntax, note)
         partitions = 0
         records = 0
 

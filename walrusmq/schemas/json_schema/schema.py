@@ -71,7 +71,11 @@ class JsonSchema(Schema):
             for name, field in node.get("properties", {}).items():
                 parts.setdefault(name, []).extend(_with_subschemas(field))
 
-        return {name: _form_of(found) for name, found in parts.items()}
+        forms = {name: _form_of(found) for name, found in parts.items()}
+        required = {name for node in _with_subschemas(self._root) for name in node.get("required", ())}
+        return {
+            name: form._replace(needs_text=bool(form.text_kinds) and name in required) for name, form in forms.items()
+        }
 
     def field_names(self) -> set[str]:
         return set(self._root.get("properties", ()))

@@ -1,0 +1,54 @@
+"""``produce --dry-run`` shows what would be sent, and needs no broker."""
+
+import json
+
+import pytest
+from support.processes.broker_process import free_port
+
+from walrusmq.cli import main
+
+
+@pytest.fixture
+def dry_run(tmp_path, capsys):
+    def run(*words, table=None):
+        if table is not None:
+            (tmp_path / "rows.csv").write_text(table)
+            words += ("--input", str(tmp_path / "rows.csv"))
+
+        code = main(["produce", "t", "--dry-run", *words, "--bootstrap", f"127.0.0.1:{free_port()}"])
+        said = capsys.readouterr()
+        return code, said.out.splitlines(), said.err
+
+    return run
+
+
+def test_the_first_records_are_shown_and_all_are_counted(dry_run):
+    table = "id,item\n" + "".join(f"{number},tea\n" for number in range(600))
+    code, lines, notes = dry_run("--key-field", "id", "-H", "from=shop", table=table)
+
+    assert (code, len(lines), notes) == (0, 6, "")
+    assert lines[0] == 'line 2: key 0, header from=shop, value {"id": "0", "item": "tea"}'
+    assert lines[-1] == "would send 600 records to t"
+
+
+def test_an_error_in_the_last_line_fails_the_run_and_a_warning_doesnt(dry_run):
+    code, lines, notes = dry_run(table="a,b\n" + "1,2\n" * 600 + "1,2,3\n")
+    assert code == 1
+    assert "line 602 has 3 cells" in notes
+    assert "would send" not in lines[-1]
+
+    code, lines, notes = dry_run("--columns", "a,b", table="Ann,gold\nBo,tin\n")
+    assert (code, lines[-1]) == (0, "would send 1 record to t")
+    assert "--header-line 0" in notes
+
+
+def test_values_are_shortened_and_escaped_but_whole_in_json(dry_run):
+    _, lines, _ = dry_run("\x1b[2J", "x" * 2000, "")
+    assert "\x1b" not in lines[0]
+    assert lines[1].endswith("x... (2,000 bytes)")
+    assert lines[2:] == ["record 3: value (empty)", "would send 3 records to t"]
+    assert dry_run("--tombstone", "-k", "a")[1][0] == "record 1: key a, value (null)"
+
+    _, (line,), _ = dry_run("x" * 2000, "--json")
+    first = [{"key": None, "value": "x" * 2000}]
+    assert json.loads(line) == {"topic": "t", "records": 1, "dry_run": True, "first_records": first}
