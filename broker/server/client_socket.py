@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import socket
+from collections.abc import Mapping
 
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.server.ports import Port
@@ -22,7 +23,7 @@ LINGER_S = 0.5
 """kafka-python drops the bytes that it reads together with the end of the stream, such as why its login has failed."""
 
 logger = logging.getLogger("walrusmq.connection")
-_NO_SHARDS: frozenset[int] = frozenset()
+_NO_SHARDS: Mapping[int, float] = {}
 
 
 class ClientSocket(asyncio.BufferedProtocol):
@@ -69,7 +70,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         #: client behind the gateway.
         self.client_host = ""
         self.is_from_gateway = False
-        #: The partitions of ``__consumer_offsets`` for which a group member has last got NOT_COORDINATOR here.
+        #: The partitions of ``__consumer_offsets`` for which the client has last got NOT_COORDINATOR here, and when.
         self.refused_shards = _NO_SHARDS
 
         self.is_librdkafka = False

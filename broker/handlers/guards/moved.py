@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 #: How long a forwarded commit may take. The member's heartbeats wait behind it.
 COMMIT_TIMEOUT_S = 1.0
+#: How long the commits that a client has queued behind a refused one may take to arrive.
+QUEUED_COMMITS_S = 5.0
 OFFSET_FETCH_KEY = 9
 
 Place = tuple[str, int]
@@ -77,10 +79,16 @@ def _note_answer(group_id: str, context: Context, response: Outcome) -> Outcome:
     """Remember whether this connection was last sent away to find the group's coordinator."""
     connection = context.connection
     if getattr(response, "error_code", 0) == ErrorCode.NOT_COORDINATOR:
-        connection.refused_shards |= {_shard_of(group_id, context)}
+        _note_refusal(_shard_of(group_id, context), context)
     elif connection.refused_shards:
-        connection.refused_shards -= {_shard_of(group_id, context)}
+        shard = _shard_of(group_id, context)
+        connection.refused_shards = {other: at_s for other, at_s in connection.refused_shards.items() if other != shard}
     return response
+
+
+def _note_refusal(shard: int, context: Context) -> None:
+    connection = context.connection
+    connection.refused_shards = {**connection.refused_shards, shard: context.node.awake.monotonic()}
 
 
 def _shard_of(group_id: str, context: Context) -> int:
@@ -227,7 +235,8 @@ class _Commit(_Question):
 
     A consumer without a membership can't be told from them, and pays for one more hop until it reconnects.
     After NOT_COORDINATOR, the client commits at the new coordinator. Older commits that are still queued on this
-    connection could overwrite those offsets, so they are refused too.
+    connection could overwrite those offsets, so they are refused too. For a member, that lasts until this node answers
+    its heartbeat again. Others send none, so their refusals end after `QUEUED_COMMITS_S`.
     """
 
     __slots__ = ()
@@ -235,7 +244,7 @@ class _Commit(_Question):
     async def _complete(self, response: Outcome) -> Outcome:
         context = self._context
         shard = _shard_of(self._request.group_id, context)
-        if shard in context.connection.refused_shards:
+        if self._may_be_queued(shard):
             return response
 
         try:
@@ -245,5 +254,14 @@ class _Commit(_Question):
             context.node.reads().forget(context.connection)  # so that a link can't deliver the commit later
 
         if await self._is_refused(response):
-            context.connection.refused_shards |= {shard}
+            _note_refusal(shard, context)
         return response
+
+    def _may_be_queued(self, shard: int) -> bool:
+        """Whether the client may have sent this commit before it was told of a refusal."""
+        refused_s = self._context.connection.refused_shards.get(shard)
+        if refused_s is None:
+            return False
+
+        is_of_member = self._request.generation_id_or_member_epoch >= 0
+        return is_of_member or self._context.node.awake.monotonic() - refused_s < QUEUED_COMMITS_S

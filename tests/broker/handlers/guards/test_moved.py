@@ -176,7 +176,10 @@ async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
         assert not (await admin.describe_group("b")).members
 
 
-async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_refused(tmp_path: Path) -> None:
+async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_refused(
+    tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(moved, "QUEUED_COMMITS_S", PATIENCE_S)
     async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
         await move(nodes, 2)
         requests = [commit_request("b", offset) for offset in range(2, 30)]
@@ -192,6 +195,11 @@ async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_
             assert await commit(wire, "b", 30) == ErrorCode.NOT_COORDINATOR
         assert await commit(wire, "b", 31) == ErrorCode.NOT_COORDINATOR
         assert await committed(wire, "b") == (29, "")
+
+        # An admin client stays here, so its later resets must get through.
+        monkeypatch.setattr(moved, "QUEUED_COMMITS_S", 0)
+        assert await commit(wire, "b", 32) == 0
+        assert await committed(wire, "b") == (32, "")
 
 
 async def test_a_librdkafka_member_that_reads_uncommitted_gets_its_offsets_or_is_disconnected(tmp_path: Path) -> None:
