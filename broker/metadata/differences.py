@@ -84,6 +84,23 @@ def values_without_live_node(node_id: int, image: ImageState, settings: Settings
             what = f"the cluster has {_pair(name, settings.value(name))} only from a node that is down"
             yield warning(what, _how_to_keep_or_end(name, node_id, image))
 
+    yield from _hidden_values(image, settings)
+
+
+def _hidden_values(image: ImageState, settings: Settings) -> Iterator[Finding]:
+    """Report the cluster's values that no live member states, and that a reset of a run-time value would bring back."""
+    stated = {value.name for value in _stated_by(image.live_nodes)}
+    for name, value in settings.from_cluster.items():
+        if name in stated or value in (SETTINGS[name].default, settings.value(name)):
+            continue
+
+        down = [str(node.id) for node in image.nodes.values() if any(each.name == name for each in _stated_by([node]))]
+        origin = f"only a node that is down has ({', '.join(down)})" if down else "no node was started with"
+        what = f"a reset of {name} brings back {_pair(name, value)}, which {origin}"
+        yield warning(
+            what, f"before a reset, start all nodes with {_pair(name, settings.value(name))}, or another value"
+        )
+
 
 def run_time_values(image: ImageState, settings: Settings) -> Iterator[Finding]:
     """Name the cluster settings that `walrusmq node set` or a removal has set, and no live member states alike."""

@@ -126,6 +126,23 @@ async def test_a_value_that_only_a_dead_node_states_is_named(tmp_path):
         await shown_by_both(one, "log.retention.ms=-1 only from a node that is down", "add it to all nodes")
 
 
+@pytest.mark.medium
+async def test_a_dead_nodes_value_that_a_reset_brings_back_is_named_before_the_reset(tmp_path, capsys):
+    async with running_node(tmp_path / "1", **LONG_LEASES) as one:
+        async with joining(tmp_path / "2", one, log_retention_ms="forever"):
+            await run_command(one, "node", "set", "log.retention.ms", "7d")
+            assert not list(differences.values_without_live_node(1, one.image, one.settings))
+
+        await until(lambda: not one.image.is_live(2))
+        said = "brings back log.retention.ms=-1, which only a node that is down has (2)"
+        await shown_by_both(one, said, "start all nodes with log.retention.ms=604800000")
+
+        capsys.readouterr()
+        await run_command(one, "node", "set", "log.retention.ms", "--reset")
+        assert said in capsys.readouterr().err
+        assert one.settings.log_retention_ms == -1
+
+
 @pytest.mark.slow
 async def test_removing_the_founder_says_what_changes_and_pins_what_keeps_records(tmp_path, caplog, capsys):
     given = {"message_max_bytes": 5_000_000, "log_message_timestamp_type": "LogAppendTime"}

@@ -82,7 +82,7 @@ async def get(names: tuple[str, ...], shows_defaults: bool, as_json: bool, boots
 @node.command("set", examples=SET_EXAMPLES, context_settings={"ignore_unknown_options": True})
 @click.argument("setting", callback=_no_option)
 @click.argument("value", required=False, callback=_no_option)
-@click.option("--reset", is_flag=True, help="Go back to the value that each node was started with.")
+@click.option("--reset", is_flag=True, help="Go back to what the nodes were started with, even if they are down.")
 @json_option
 @destructive_bootstrap_option
 async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: Servers) -> None:
@@ -93,6 +93,7 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     from walrusmq.broker.settings.sources import is_secret_name
     from walrusmq.broker.settings.value_types import HIDDEN
     from walrusmq.cli.nodes.drain import change_settings
+    from walrusmq.cli.nodes.settings import warn_of_reset
     from walrusmq.cli.topics.command import plain_value
     from walrusmq.client.admin.admin import Admin
 
@@ -103,6 +104,8 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     value = None if value is None else plain_value(setting, value)
     async with Admin(bootstrap) as admin:
         await walrusmq_nodes(admin)
+        if reset and await warn_of_reset(admin, setting) and not as_json and was_typed():
+            confirm_if_attended(f"Reset {setting} anyway?", ANSWER_S)
         await change_settings(None, {setting: value}, admin)
     value = HIDDEN if value is not None and is_secret_name(setting) else value
     show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
