@@ -109,6 +109,11 @@ def find_cause(error: BaseException, types: tuple[type[Exception], ...]) -> Base
     return None
 
 
+def is_only_caused_by(error: BaseException, types: tuple[type[Exception], ...]) -> bool:
+    """Whether an error in which `find_cause` has found one of these types has it only through ``raise ... from``."""
+    return not any(isinstance(each, types) for each in (error, *_members_of(error)))
+
+
 def _members_of(error: BaseException) -> Iterator[BaseException]:
     if isinstance(error, BaseExceptionGroup):
         for member in error.exceptions:

@@ -1,14 +1,16 @@
 """What a dead letter keeps of its record."""
 
+import asyncio
 import time
 
 import pytest
 from support.clients.own import read_records
 from support.nodes.embedded import running_node
+from support.waiting import until
 
-from walrusmq.client import Admin, Producer, Record
+from walrusmq.client import Admin, Consumer, Producer, Record
 from walrusmq.client.consumer import dead_letters
-from walrusmq.client.consumer.dead_letters import LOOKUP_S, DeadLetters
+from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, DeadLetters
 
 HOUR_MS = 3_600_000
 
@@ -66,3 +68,35 @@ async def test_a_retention_that_the_broker_doesnt_name_counts_as_a_day(address, 
             await DeadLetters(producer, "dead").send(Record("t", 0, 0, now_ms - hours * HOUR_MS, None, b""), "why")
 
     assert [letter.timestamp < now_ms for letter in await read_records(address, "dead")] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("topics", "pattern", "failures", "letters"),
+    [
+        ((), r"orders\..*", 99, 1),
+        (("orders.eu", "orders.dlq"), None, 99, MAX_ROUNDS),
+        (("orders.dlq",), r"orders\..*", 3, 3),
+    ],
+)
+async def test_a_consumer_that_reads_its_own_dead_letters_doesnt_loop(
+    address, caplog, topics, pattern, failures, letters
+):
+    attempts = []
+
+    async def handle(record):
+        attempts.append(record.topic)
+        if len(attempts) <= failures:
+            raise ValueError("not yet")
+
+    async with Producer(address) as producer, Admin(address) as admin:
+        await admin.create_topic("orders.dlq")
+        await producer.send("orders.eu", "bad")
+
+    async with Consumer(address, *topics, pattern=pattern) as consumer:
+        work = asyncio.create_task(consumer.process(handle, dead_letter="orders.dlq"))
+        await until(lambda: len(attempts) > failures or "stays in that topic" in caplog.text)
+        consumer.stop_processing()
+        await work
+
+    assert attempts == ["orders.eu"] + ["orders.dlq"] * letters
+    assert len(await read_records(address, "orders.dlq")) == letters

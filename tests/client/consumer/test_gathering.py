@@ -454,3 +454,20 @@ async def test_each_batch_has_a_wait_of_its_own():
     consumer.receive([None])
     (tombstone,) = await anext(batches)
     assert (tombstone.value, elapsed_s()) == (None, 2)
+
+
+@in_client_time
+async def test_records_behind_an_unreadable_one_dont_wait_again_in_the_next_loop_but_new_ones_do():
+    consumer = holding("1x2xx3", value_deserializer=int)
+    seen = []
+    while len(seen) < 3:
+        try:
+            seen += [record.value for record in await anext(consumer.batches(max_wait_ms=5000))]
+        except Unreadable as error:
+            consumer.seek(TopicPartition("t", 0), error.offset + 1)
+            consumer.receive("1x2xx3"[error.offset + 1 :])  # a seek drops what was fetched
+    assert (seen, elapsed_s()) == ([1, 2, 3], 5)
+
+    consumer.receive("4")
+    await anext(consumer.batches(max_wait_ms=5000))
+    assert elapsed_s() == 10

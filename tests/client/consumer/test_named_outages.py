@@ -36,9 +36,10 @@ def with_backlog(partitions, values, **fields):
 
 
 @in_client_time
-async def test_while_all_attempts_fail_hardly_any_record_is_read():
+async def test_while_all_attempts_fail_hardly_any_large_record_is_read(monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.dispatcher.OUTAGE_BYTES", 64 * 2_000)
     database = Database(lambda record: True)
-    await database.serve(with_backlog(12, "x" * 100), 20)
+    await database.serve(with_backlog(12, ["x" * 2_000] * 100), 20)
 
     assert len(database.refused) <= 2 * 64 + 12 * 4
 
@@ -79,7 +80,7 @@ async def test_large_failed_records_dont_hold_up_a_partition_with_small_ones(mon
     assert len(database.stored) == 99
 
 
-@pytest.mark.parametrize(("refused_first", "limit_s"), [(1, 0.1), (16, 20)])
+@pytest.mark.parametrize(("refused_first", "limit_s"), [(1, 0.1), (31, 0.5)])
 @in_client_time
 async def test_other_tenants_get_through_even_if_one_tenants_records_come_first(refused_first, limit_s):
     consumer = with_backlog(4, "a" * refused_first)
@@ -109,3 +110,21 @@ async def test_a_real_outage_casts_suspicion_on_no_record(caplog, end_s):
 
     assert "waits out an outage" in caplog.text
     assert SUSPICION not in caplog.text
+
+
+@pytest.mark.parametrize("concurrency", [1, 8])
+@pytest.mark.parametrize("way", ["from", "in a group from", "directly", "in a group"])
+@in_client_time
+async def test_the_log_says_if_only_its_cause_makes_an_error_an_outage(caplog, concurrency, way):
+    async def handle(record):
+        error = ConnectionRefusedError()
+        if way.endswith("from"):
+            error = ValueError("a bad hook")
+            error.__cause__ = ConnectionRefusedError()
+        raise ExceptionGroup("tasks", [error]) if "group" in way else error
+
+    consumer = with_backlog(1, "x" * 20)
+    asyncio.get_running_loop().call_later(20, consumer.stop_processing)
+    await consumer.process(handle, concurrency=concurrency, order="none", outage_errors=ConnectionError)
+
+    assert sum("`raise ... from None`" in line for line in caplog.messages) == way.endswith("from")

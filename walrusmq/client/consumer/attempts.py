@@ -17,6 +17,7 @@ from walrusmq.client.handlers import (
     described,
     described_with_cause,
     find_cause,
+    is_only_caused_by,
     is_own_cancellation,
     is_records_fault,
     require_awaitable,
@@ -70,6 +71,8 @@ class Attempts:
     """Whether the handlers have been cancelled. Whatever they return or raise then, their records aren't handled."""
     outage: str = ""
     """The text of the latest of the ``outage_errors``."""
+    is_outage_by_cause: bool = False
+    """Whether the handler has raised another error ``from`` it."""
 
     def is_last_next(self, job: Job) -> bool:
         """Whether one more failure makes a dead letter of the job."""
@@ -102,6 +105,7 @@ class Attempts:
     async def _handle_failure(self, job: Job, error: BaseException, call: ProcessCall) -> Outcome:
         if (cause := find_cause(error, self.outage_errors)) is not None:
             self.outage = described_with_cause(error, cause)
+            self.is_outage_by_cause = is_only_caused_by(error, self.outage_errors)
             return Outcome.OUTAGE
 
         job.failures += 1
@@ -130,6 +134,10 @@ class Attempts:
         warn_with_traceback(log, f"giving up {job}", error)
 
         text = described(error)
+        if reason := self.dead_letters.why_not_again(job.record):
+            log.error("handling %s failed, and the record stays in that topic, since %s: %r", job, reason, text)
+            return Outcome.GIVEN_UP
+
         await self.dead_letters.send(job.record, text)
         log.error("handling %s failed, and the record was sent to %s: %r", job, self.dead_letters.topic, text)
         return Outcome.GIVEN_UP

@@ -471,6 +471,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
         is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
 
+        If the consumer also reads ``dead_letter``, a record that fails there again stays there. But if it names that
+        topic, and not just its pattern matches it, it is a retry topic: a record is sent to it up to 20 times.
+
         ``outage_errors`` names the exceptions that are no record's fault, such as your database's connection error.
         They use up no retry, and make no dead letter. The consumer logs the outage, and backs off until it ends.
         An error that was raised ``from`` one of them counts too, and so does an exception group that holds one.
@@ -510,7 +513,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             stack.enter_context(self._calls.track(dispatcher))
             if dead_letter is not None:
                 producer = await stack.enter_async_context(Producer(**self._connecting))
-                attempts.dead_letters = DeadLetters(producer, dead_letter)
+                is_matched = self._subscription.is_only_matched(dead_letter)
+                attempts.dead_letters = DeadLetters(producer, dead_letter, is_matched=is_matched)
 
             try:
                 await dispatcher.run(self._closing)

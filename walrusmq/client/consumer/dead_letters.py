@@ -18,24 +18,38 @@ MAX_USED_SHARE = 0.1
 ASSUMED_RETENTION_MS = 86_400_000
 """This applies if the topic's settings can't be read."""
 LOOKUP_S = 300.0
+MAX_ROUNDS = 20
+"""How often one record is sent to a retry topic: a dead-letter topic that the consumer itself has named."""
+ORIGIN = "dead-letter-topic"
 
 log = logging.getLogger("walrusmq.client")
 
 
 class DeadLetters:
-    """A dead-letter topic."""
+    """A dead-letter topic. ``is_matched`` says that the consumer reads it only because of its pattern."""
 
-    def __init__(self, producer: Producer, topic: str) -> None:
+    def __init__(self, producer: Producer, topic: str, *, is_matched: bool = False) -> None:
         self.topic = topic
+        self._is_matched = is_matched
         self._producer = producer
         self._retention_ms: float = ASSUMED_RETENTION_MS
         self._looked_up_at = -math.inf
         self._looking_up = asyncio.Lock()
 
+    def why_not_again(self, record: Record) -> str:
+        """Why a record from this very topic isn't sent to it once more. Empty if it is to be sent."""
+        if record.topic != self.topic:
+            return ""
+        if self._is_matched:
+            return "it is the dead-letter topic, which the consumer's pattern matches too"
+
+        rounds = sum(name == ORIGIN for name, _ in record.headers)
+        return f"it has been sent there {rounds} times" if rounds >= MAX_ROUNDS else ""
+
     async def send(self, record: Record, error: str) -> None:
         """Raises a ClientError."""
         origin = {
-            "dead-letter-topic": record.topic,
+            ORIGIN: record.topic,
             "dead-letter-partition": str(record.partition),
             "dead-letter-offset": str(record.offset),
             "dead-letter-error": error,

@@ -107,10 +107,13 @@ class Gatherer:
             self._due_at = min(self._due_at, now + self._limits.wait_s) if self._parts else math.inf
             if not has_counted_all:
                 await client_clock().catch_up()
-            elif now >= self._due_at:
+            elif now >= self._due_at or self._has_waited_before():
                 return
             else:
                 await self._wait_for_change(min(self._due_at - now, SIGN_OF_LIFE_S))
+
+    def _has_waited_before(self) -> bool:
+        return any(part.first.offset in position.waited for position, part in self._parts.items())
 
     async def _wait_for_change(self, timeout_s: float) -> None:
         """A timeout would throw into the task, and `WatchedLoop` can't see the caller's loop during a throw."""
@@ -166,6 +169,10 @@ class Gatherer:
         self._is_full |= self._count == self._limits.records or self._size_bytes >= self._limits.size_bytes
 
     def _hand_out(self) -> list[Record[Any, Any]]:
+        # If a deserializer cuts the batch short or fails, the rest has waited long enough, even for the next loop.
+        for position, part in self._parts.items():
+            position.waited = range(part.first.offset, position.unpacked[position.at + part.count - 1].offset + 1)
+
         try:
             records = self._present()
         except BaseException:
@@ -177,8 +184,11 @@ class Gatherer:
         self._first = [position for position in self._parts if not position.hand or self._fetcher.is_full]
         self._reader.progress.claim([position for position in self._parts if position.hand])
 
-        # If a deserializer has cut the batch short, the rest has waited long enough.
-        self._due_at = math.inf if len(records) == self._count else -math.inf
+        if len(records) == self._count:
+            for position in self._parts:
+                position.waited = range(0)
+
+        self._due_at = math.inf
         self._parts = {}
         return records
 

@@ -85,6 +85,7 @@ class Position:
         "unpacked_bytes",
         "unreadable",
         "until",
+        "waited",
         "where",
     )
 
@@ -162,6 +163,8 @@ class Position:
         """`uncommitted` as it was before the open transaction's first seek. An abort restores this value."""
         self.unreadable: int | None = None
         """The offset of the last record that has raised Unreadable."""
+        self.waited = range(0)
+        """The offsets of a gathered batch that was cut short. Their records have waited once, and don't wait again."""
         self.min_commit = NO_OFFSET
         """The last offset that was sent as a commit. Only a seek allows an automatic commit to be lower."""
         self._handed = NO_OFFSET

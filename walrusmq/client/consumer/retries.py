@@ -62,6 +62,8 @@ class Retries:
             self._outage.note_success(job)
         elif outcome is Outcome.OUTAGE:
             self._outage.add(job, self._attempts.outage)
+            if self._attempts.is_outage_by_cause:
+                self._outage.explain_cause(job, self._attempts.outage)
         elif outcome is Outcome.VOID:
             self._loop.call_soon(self._make_ready, job)
         else:
@@ -138,6 +140,7 @@ class Outage:
         self._began_at = math.inf
         self._warned_at = -math.inf
         self._suspected_at = -math.inf
+        self._explained_at = -math.inf
 
     def note_success(self, job: Job) -> None:
         """Note that a job has been handled."""
@@ -161,6 +164,17 @@ class Outage:
             backoff = Backoff(FIRST_RETRY_S, LAST_PROBE_S)
             self._loop.call_later(backoff.advance_s(), self._probe, job.position, jobs, backoff)
         self._waiting[job.position].append(job)
+
+    def explain_cause(self, job: Job, error: str) -> None:
+        """Log that a job's error is none of the ``outage_errors`` itself. The handler may have meant to give it up."""
+        now = perf_counter()
+        if now - self._explained_at >= OUTAGE_WARNING_S:
+            self._explained_at = now
+            log.warning(
+                "the failure of %s counts as an outage only because of its cause: %r. If that record is at fault, use"
+                " `raise ... from None` in the handler. Otherwise it is tried until it succeeds",
+                *(job, error),
+            )
 
     def end(self, job: Job) -> None:
         """Release the partition of a job that has got through."""

@@ -43,6 +43,10 @@ class Subscription:
         """The named topics, and those that match."""
         return self.names.union(self._seen_at)
 
+    def is_only_matched(self, topic: str) -> bool:
+        """Whether the pattern matches a topic that isn't named."""
+        return topic not in self.names and self.pattern is not None and self.pattern.fullmatch(topic) is not None
+
     async def match(self, cluster: Cluster) -> bool:
         """Look for topics that match. Returns whether they have changed. Raises a ClientError."""
         if self.pattern is None:
