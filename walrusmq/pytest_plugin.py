@@ -40,6 +40,9 @@ OPTIONS = {
     "walrus_schema_registry_port": ("PORT", "with --walrus-port, also serve a schema registry on this port"),
     "walrus_strict": (None, "make every test broker as slow and as strict as Kafka can be"),
 }
+#: The arguments of a mark that also reach brokers which the test shares with others.
+STRICTNESS = frozenset({"strict", "strict_except"})
+OWN_BROKERS = frozenset({"walrus", "walrus_cluster"})
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -65,6 +68,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
             parser.addini(name, meaning)
     parser.addini("walrus_settings", "NAME=VALUE lines for the broker of --walrus-port and walrus_session", "linelist")
     parser.addini("walrus_defaults", "NAME=VALUE lines with settings for all test brokers", "linelist")
+    parser.addini("walrus_strict_except", "the names of the delays that strict test brokers leave out", "linelist")
     parser.addini("walrus_remarks", "report what Kafka would refuse or may lose", type="bool", default=True)
 
 
@@ -89,7 +93,7 @@ def _apply_options(config: pytest.Config, flags: Namespace) -> None:
         return
     options = {name: getattr(flags, name, None) or _ini_value(config, name) for name in OPTIONS}
     options |= {name: getattr(flags, name, None) for name in ("walrus_bootstrap", "walrus_broker_is_mine")}
-    if any(options.values()) or _ini_value(config, "walrus_defaults"):
+    if any(options.values()) or _ini_value(config, "walrus_defaults") or _ini_value(config, "walrus_strict_except"):
         from walrusmq.testing.whole_run import apply_options
 
         apply_options(config, options, only_collects=flags.collectonly)
@@ -114,7 +118,7 @@ def walrus_session(pytestconfig: pytest.Config) -> Iterator[Broker]:
 @pytest.fixture
 def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
     """A Kafka-compatible broker, new for this test: ``walrus.bootstrap_servers``, ``walrus.records("topic")``."""
-    settings = _settings(request)
+    settings = _settings(request.node)
     if "walrus_cluster" not in request.fixturenames and "nodes" in settings:
         pytest.fail("the fixture walrus is a single broker: for nodes=, use walrus_cluster", pytrace=False)
     settings = {name: value for name, value in settings.items() if name not in ("nodes", "ports")}
@@ -125,7 +129,7 @@ def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
         with Broker(**settings) as broker:
             yield broker
         return
-    if settings.keys() - {"strict"}:
+    if settings.keys() - STRICTNESS:
         pytest.skip(f"needs a broker with settings of its own, not the one at {existing}")
     from walrusmq.testing.whole_run import existing_broker
 
@@ -136,7 +140,7 @@ def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
 @pytest.fixture
 def walrus_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three Kafka-compatible brokers, new for this test: ``walrus_cluster.leader("topic").kill()``."""
-    settings = _settings(request)
+    settings = _settings(request.node)
     if (existing := request.config.getoption("--walrus-bootstrap")) is not None:
         pytest.skip(f"needs a cluster of its own, not the one at {existing}")
     from walrusmq.testing import Cluster
@@ -145,9 +149,9 @@ def walrus_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield cluster
 
 
-def _settings(request: pytest.FixtureRequest) -> Mapping[str, Any]:
+def _settings(node: pytest.Item) -> Mapping[str, Any]:
     """The arguments of the marks on the test, its class and its module. For the same name, the nearest mark wins."""
-    nearest_first = list(request.node.iter_markers("walrus"))
+    nearest_first = list(node.iter_markers("walrus"))
     return {name: value for mark in reversed(nearest_first) for name, value in mark.kwargs.items()}
 
 
@@ -158,14 +162,33 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Refuse a mark that is meant for the shared broker, where it would have no effect."""
-    brokers = {"walrus", "walrus_cluster", "walrus_session"}.intersection(getattr(item, "fixturenames", ()))
-    if brokers == {"walrus_session"} and any(mark.kwargs for mark in item.iter_markers("walrus")):
+    """Let a mark change the strictness of all brokers. Refuse other settings for the broker that tests share."""
+    settings = _settings(item)
+    fixtures = getattr(item, "fixturenames", ())
+    has_own_broker = not OWN_BROKERS.isdisjoint(fixtures)
+    if "walrus_session" in fixtures and not has_own_broker and settings.keys() - STRICTNESS:
         pytest.fail(
             "the mark walrus can't change walrus_session, which all tests share: "
             "use the ini option walrus_settings, or the fixture walrus",
             pytrace=False,
         )
+
+    if settings.keys() & STRICTNESS:
+        from walrusmq.testing.project import PROJECT
+        from walrusmq.testing.strict.delays import Choice
+        from walrusmq.testing.whole_run import misses_port
+
+        mark = Choice.checked(settings.get("strict"), settings.get("strict_except"))
+        if mark.is_strict and has_own_broker:  # it asks only for that broker to be strict
+            return
+        PROJECT.follow(mark)
+        item.walrus_misses_port = misses_port(item.config, mark) and not has_own_broker  # type: ignore[attr-defined]
+
+
+def pytest_runtest_logfinish() -> None:
+    """Take a test's mark back."""
+    if (project := sys.modules.get("walrusmq.testing.project")) is not None:
+        project.PROJECT.follow(project.Choice())
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -208,7 +231,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if sys.modules.get("walrusmq.testing"):
         from walrusmq.testing.strict.report import add_notes
 
-        add_notes(report)
+        add_notes(report, has_missed_mark=getattr(item, "walrus_misses_port", False))
         if report.when == "call" and item.config.getini("walrus_settings"):
             report.walrus_fixtures = [name for name in getattr(item, "fixturenames", ()) if name.startswith("walrus")]
 
@@ -216,7 +239,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Say what each crash test that has passed has tried, and where the brokers have differed from Kafka."""
     reports = [report for some in terminalreporter.stats.values() for report in some]
-    has_news = any(hasattr(report, "walrus_remarks") or hasattr(report, "walrus_fixtures") for report in reports)
+    has_news = any(name.startswith("walrus_") for report in reports for name in getattr(report, "__dict__", ()))
     if has_news or sys.modules.get("walrusmq.testing"):
         from walrusmq.testing.strict.report import write_summary
 

@@ -75,7 +75,7 @@ class GroupCoordinator:
 
         self.history = Rebalances(self.now_ms)
         self._limits = GroupLimits(memory=GroupsMemory(settings.max_groups_bytes), report=self.history.record)
-        self._read_limits()
+        self.read_limits()
 
         self.rules = ConsumerRules(
             parts.image,
@@ -318,7 +318,8 @@ class GroupCoordinator:
     def _count_rebalance(self) -> None:
         self.rebalances += 1
 
-    def _read_limits(self) -> None:
+    def read_limits(self) -> None:
+        """Give the groups the present values of their settings."""
         settings = self._settings
         self._limits.min_session_ms = settings.group_min_session_timeout_ms
         self._limits.max_session_ms = settings.group_max_session_timeout_ms
@@ -329,7 +330,7 @@ class GroupCoordinator:
     def _follow(self, change: MetadataChange) -> None:
         command = change.command
         if change.affects_everything or isinstance(command, SetConfigs):
-            self._read_limits()
+            self.read_limits()
             self.rules.read_settings()
 
         if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):

@@ -376,7 +376,7 @@ class PendingProduce:
 
     def _appended(self, partition: Partition, appended: Appended, size: int, part: PartitionProduceResponse) -> None:
         self._record_offsets(appended, size, part, partition.log_start_offset)
-        if not (appended.acknowledged or (self._acks == 1 and self._context.node.settings.imitates_kafka)):
+        if not (appended.acknowledged or (self._acks == 1 and self._context.node.settings.answers_acks_1_alone)):
             self._waits[id(part)] = part, None
             partition.when_acknowledged(appended.end_offset, partial(self._acknowledged, partition, part))
 

@@ -136,10 +136,9 @@ class Monitor:
                 await asyncio.sleep(0)
 
     def _awaits_append(self, partition: Partition, reason: RolloverReason) -> bool:
-        """Kafka notices a segment's age only when a later record arrives. The coordinators' topics don't wait."""
-        if not self._settings.imitates_kafka or reason is not RolloverReason.AGE or partition.config.is_reserved:
-            return False
-        return partition.log.indexes.max_timestamp < partition.log.started_ms + partition.config.segment_ms
+        """Kafka notices a segment's age or size only when a record arrives. The coordinators' topics don't wait."""
+        is_kafkas_limit = reason in (RolloverReason.AGE, RolloverReason.BYTES)
+        return self._settings.seals_only_on_append and is_kafkas_limit and not partition.config.is_reserved
 
     async def _try_metadata_log(self) -> None:
         """Propose a command that changes nothing, to find out whether the metadata log can be written again.

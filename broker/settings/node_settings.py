@@ -94,9 +94,13 @@ class Settings(
     hosts_listener: str | None = None
     #: Whether a topic's segment.bytes may be under 1 MB, as in Kafka 3. Only the test kit's brokers allow that.
     allows_tiny_segments: bool = False
-    #: Whether groups settle, segments are sealed, and acks=1 is answered just as in Kafka. Only strict test brokers
-    #: do that, since it is slower and can lose records.
-    imitates_kafka: bool = False
+    #: Three of Kafka's rules that only strict test brokers follow, since they are slower or can lose records.
+    #: Heartbeats don't come sooner after a change, and a member that seems replaced keeps its session.
+    keeps_heartbeat_intervals: bool = False
+    #: A leader answers acks=1 without its followers.
+    answers_acks_1_alone: bool = False
+    #: A segment's age, size and retention don't seal it. The test kit does, when the next record arrives.
+    seals_only_on_append: bool = False
     #: The file that was read, if any.
     file: str | None = None
     #: The run-time values for all nodes and for this one, by dotted name.

@@ -134,10 +134,10 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         values[STORED] = True  # A restore needs the committed offsets, even if other topics aren't uploaded by default.
     is_stored = None if values[STORED] and settings.remote_storage_url is None else values[STORED]
 
-    segment_bytes = _segment_bytes(values["segment.bytes"], -1 if settings.imitates_kafka else retention_bytes)
+    segment_bytes = _segment_bytes(values["segment.bytes"], -1 if settings.seals_only_on_append else retention_bytes)
     if is_stored and not is_reserved and values["local.retention.bytes"] >= 0:
         segment_bytes = min(segment_bytes, max(values["local.retention.bytes"], SMALLEST_STORED_BYTES))
-    segment_ms = _segment_ms(values["segment.ms"], -1 if settings.imitates_kafka else retention_ms, compaction)
+    segment_ms = _segment_ms(values["segment.ms"], -1 if settings.seals_only_on_append else retention_ms, compaction)
     if is_stored and not is_reserved and settings.remote_storage_seal_ms and settings.is_given(SEAL):
         segment_ms = min(segment_ms, max(settings.remote_storage_seal_ms, SHORTEST_SEGMENT_MS))
 

@@ -40,6 +40,7 @@ VARIABLE = re.compile(r"\A([\w.]+)\Z", re.ASCII)
 OF_A_DEPLOYMENT = re.compile(r".*listen(?:ers?)?|data\.dir|(?:join|restore|remote\.storage)\b.*")
 
 PORT_HELP = f"The port for clients. Further nodes are {STEP} apart. Default: a free one."
+EXCEPT_HELP = "Like --strict, but without this delay, such as new-topics. Repeatable."
 REGISTRY_HELP = f"Serve a schema registry, and set {URL_VARIABLE}. With --port, it is on port {REGISTRY_PORT}."
 
 
@@ -73,6 +74,7 @@ def _repeatable(
 @click.option("--port", type=click.IntRange(1, MAX_PORT), metavar="N", help=PORT_HELP)
 @click.option("--schema-registry", "has_registry", is_flag=True, help=REGISTRY_HELP)
 @click.option("--strict", "is_strict", is_flag=True, help="Be as slow and as strict as Kafka can be.")
+@click.option("--strict-except", "exceptions", multiple=True, metavar="DELAY", help=EXCEPT_HELP)
 @_repeatable("-t", "--topic", "topics", form="NAME[:PARTITIONS]", pattern=TOPIC, meaning="Create this topic first.")
 @_repeatable("--set", "given", form="NAME=VALUE", pattern=SETTING, meaning="Change a setting.")
 @_repeatable("--env", "variables", form="NAME", pattern=VARIABLE, meaning="Put the address into this variable too.")
@@ -83,6 +85,7 @@ def run(
     topics: Sequence[tuple[str, str | None]],
     has_registry: bool,
     is_strict: bool,
+    exceptions: Sequence[str],
     given: Sequence[tuple[str, str]],
     variables: Sequence[tuple[str]],
     words: Sequence[str],
@@ -102,8 +105,10 @@ def run(
 
     gc.enable()
     settings = _settings(given)
-    if is_strict:
+    if is_strict or exceptions:
         settings["strict"] = "true"
+    if exceptions:
+        settings["strict_except"] = ",".join(exceptions)
     if has_registry and port:
         settings.setdefault("schema_registry_listen", f"{LOOPBACK}:{REGISTRY_PORT}")
     has_registry |= "schema_registry_listen" in settings or settings.get("schema_registry", "").lower() == "true"
@@ -127,15 +132,17 @@ def run(
             report(Failed(str(error)))
 
     if code:
-        _say_what_was_strict()
+        _say_what_was_strict(settings.get("strict_except", ""))
     return code
 
 
-def _say_what_was_strict() -> None:
-    from walrusmq.testing.strict.notes import HEADING, NOTES, list_effects
+def _say_what_was_strict(exceptions: str) -> None:
+    from walrusmq.testing.strict.delays import delays_named, in_order
+    from walrusmq.testing.strict.notes import NOTES, explain
 
-    if effects := list_effects(NOTES.take()):
-        click.echo(f"{HEADING}\n{effects}", err=True)
+    if effects := [note for note in NOTES.take() if not note.is_remark]:
+        names = ",".join(in_order([*delays_named(exceptions), *(note.kind for note in effects)]))
+        click.echo(f"{explain(effects)}\nTo turn these delays off, pass --strict-except {names}", err=True)
 
 
 def _settings(given: Sequence[tuple[str, str]]) -> dict[str, str]:

@@ -3,8 +3,8 @@
 ``walrusmq.pytest_plugin`` has the fixtures ``walrus`` and ``walrus_cluster``. ``docs/guides/testing.md`` shows them.
 
 ``broker`` and ``cluster`` are the public classes. Their common methods are in ``controls`` and ``waits``. They run in
-the test's process, which doesn't import the broker. ``arguments`` checks what a test passes, and ``results`` and
-``errors`` define what it gets back.
+the test's process, which doesn't import the broker. ``arguments`` checks what a test passes, ``values``
+encodes its records, and ``results`` and ``errors`` define what it gets back.
 
 ``process`` carries each call to the child process. There, ``nodes`` runs the brokers, ``state`` reads and changes what
 they hold, and ``faults`` disturbs their requests. ``at_least_once`` and ``crashes`` check for lost records.

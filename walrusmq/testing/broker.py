@@ -9,7 +9,6 @@ from walrusmq.testing.arguments import checked_acls, checked_users
 from walrusmq.testing.controls import Controls, warn_of_data_dir
 from walrusmq.testing.errors import NOT_RUNNING
 from walrusmq.testing.process.handles import Handle, RemoteClock
-from walrusmq.testing.project import PROJECT
 
 if TYPE_CHECKING:
     from walrusmq.protocol.acls import Acl
@@ -41,6 +40,8 @@ class Broker(Controls):
         assert_faults_used: If true, leaving the ``with`` block raises if an injected fault was never triggered.
         strict: Whether it is as slow and as strict as Kafka can be. By default, it is if pytest has
             ``--walrus-strict``.
+        strict_except: The delays that a strict broker leaves out, such as ``["new-topics"]``. By default, those of
+            pytest's option ``walrus_strict_except``.
         **settings: Any settings of ``walrusmq serve``, with underscores for dots, such as ``num_partitions=3``.
     """
 
@@ -58,12 +59,13 @@ class Broker(Controls):
         acls: Iterable[Acl | list[Acl]] | None = None,
         assert_faults_used: bool = False,
         strict: bool | None = None,
+        strict_except: str | Iterable[str] | None = None,
         **settings: object,
     ) -> None:
         warn_of_data_dir(settings)
         security = {"users": checked_users(users), "tls": bool(tls), "acls": checked_acls(acls)}
-        arguments = {"port": port, "assert_faults_used": assert_faults_used, **security, **PROJECT.arguments(strict)}
-        self._is_strict = arguments["strict"]
+        strictness = self._choose_strictness(strict, strict_except)
+        arguments = {"port": port, "assert_faults_used": assert_faults_used, **security, **strictness}
         handle: Handle[LocalBroker] = Handle(("broker", {**arguments, **settings}))
         super().__init__(handle, RemoteClock(handle))
 
@@ -121,4 +123,5 @@ def stand_in(**arguments: Any) -> Broker:
     """A broker in place of a server outside the test's process. So the test's log handlers don't get its log."""
     broker = Broker(**arguments)
     broker._handle.is_quiet = True
+    broker._is_shared = True
     return broker

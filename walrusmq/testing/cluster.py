@@ -12,11 +12,11 @@ from walrusmq.testing.broker import Broker
 from walrusmq.testing.controls import Controls, warn_of_data_dir
 from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteUndo, handle_of
 from walrusmq.testing.process.unpatched import InThread
-from walrusmq.testing.project import PROJECT
 
 if TYPE_CHECKING:
     from walrusmq.testing.nodes.local_broker import LocalBroker
     from walrusmq.testing.nodes.local_cluster import LocalCluster
+    from walrusmq.testing.strict.delays import Delay
 
 __tracebackhide__ = True
 
@@ -50,8 +50,7 @@ class Cluster(Controls):
             raise ValueError(f"{nodes} nodes need {nodes} ports, not {len(ports)}")
         warn_of_data_dir(settings)
         settings["acls"] = checked_acls(settings.get("acls"))
-        settings |= PROJECT.arguments(settings.get("strict"))
-        self._is_strict = settings["strict"]
+        settings |= self._choose_strictness(settings.get("strict"), settings.get("strict_except"))
         handle: Handle[LocalCluster] = Handle(("cluster", {"nodes": nodes, "ports": tuple(ports), **settings}))
         super().__init__(handle, RemoteClock(handle))
         self.brokers: tuple[Broker, ...] = ()
@@ -115,8 +114,12 @@ class Cluster(Controls):
             nodes = self._handle.attributes.brokers
             self.brokers = tuple(Broker._in_cluster(handle_of(node), self.clock) for node in nodes)
         for broker in self.brokers:
-            broker._is_strict = self._is_strict
             broker._refresh()
+
+    def _set_delays(self, delays: frozenset[Delay]) -> None:
+        super()._set_delays(delays)
+        for broker in self.brokers:
+            broker._set_delays(delays)
 
     def _forget(self) -> None:
         super()._forget()

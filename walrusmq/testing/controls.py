@@ -14,14 +14,17 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 from walrusmq.client.records import HeadersLike, Record, encode_headers
 from walrusmq.testing.at_least_once.block import AtLeastOnce
 from walrusmq.testing.crashes.crash_test import CrashTest
-from walrusmq.testing.crashes.options import REGISTRY_VARIABLE, Options, checked_command, load_serializer
+from walrusmq.testing.crashes.options import REGISTRY_VARIABLE, Options, checked_command
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault, Request
 from walrusmq.testing.hints import hint
 from walrusmq.testing.process.child import LOG
 from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, RemoteUndo, handle_of
 from walrusmq.testing.process.unpatched import InThread
+from walrusmq.testing.project import PROJECT
 from walrusmq.testing.results import Group, Member, with_ssl_context
+from walrusmq.testing.strict.delays import Choice, Delay, chosen_delays, in_order
+from walrusmq.testing.values import Schema, encode_for_send, load_serializer
 from walrusmq.testing.waits import HOLD_S, Waits, advising
 
 if TYPE_CHECKING:
@@ -40,6 +43,10 @@ class Controls(Waits):
 
     _noun: str
     """The word for this object in error messages: "broker" or "cluster"."""
+    _own_choice: Choice | None = None
+    """What its arguments say about strictness. A node of a cluster has none."""
+    _is_shared = False
+    """Whether those arguments are pytest's options, over which a test's mark wins."""
 
     def __init__(self, handle: Handle[LocalControls], clock: RemoteClock, *, is_running: bool = False) -> None:
         self._handle = handle
@@ -47,6 +54,29 @@ class Controls(Waits):
         self._is_running = is_running
         self._log_position = LOG.position
         self._checks: list[AtLeastOnce] = []
+        self._delays: frozenset[Delay] = frozenset()
+
+    def _choose_strictness(self, strict: object, strict_except: str | Iterable[str] | None) -> dict[str, Any]:
+        """Keep the test's arguments, and return those for the child. Raises TypeError and ValueError."""
+        self._own_choice = Choice.checked(strict, strict_except)
+        self._projects_choice = PROJECT.choice
+        return PROJECT.arguments(self._own_choice)
+
+    def _follow_mark(self) -> None:
+        """Give a running broker the delays that the present test asks for."""
+        if self._own_choice is None or not (self._is_running and self._handle.is_reachable):
+            return
+
+        first = (PROJECT.mark,) if self._is_shared else ()
+        delays = chosen_delays(*first, self._own_choice, PROJECT.mark, self._projects_choice)
+        if delays != self._delays:
+            with suppress(ProcessDied):  # the log reports it
+                self._remote.choose_delays(in_order(delays))
+            self._set_delays(delays)
+
+    def _set_delays(self, delays: frozenset[Delay]) -> None:
+        self._delays = delays
+        self._is_strict = bool(delays)
 
     @property
     def _remote(self) -> LocalControls:
@@ -115,10 +145,17 @@ class Controls(Waits):
         try:
             self._remote.start()
             self._refresh()
+            self._begin_to_follow_marks()
         except BaseException:
             with suppress(ProcessDied):
                 self.stop()
             raise
+
+    def _begin_to_follow_marks(self) -> None:
+        if self._own_choice is not None:
+            self._set_delays(chosen_delays(self._own_choice, self._projects_choice))
+            self._follow_mark()
+            PROJECT.brokers.add(self)
 
     def stop(self) -> None:
         """Stop, and remove the data. Does nothing if it isn't running, or if another process has started it.
@@ -179,22 +216,27 @@ class Controls(Waits):
     def send(
         self,
         topic: str,
-        value: bytes | str | None = None,
+        value: object = None,
         *,
         key: bytes | str | None = None,
         headers: HeadersLike | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        schema: Schema | None = None,
     ) -> RecordMetadata:
         """Send a record to a topic. Planned faults don't affect it. Raises a ClientError.
 
-        It isn't compressed, so every client can read it. Its default timestamp is the real time, even if the test has
-        frozen the clock.
+        The value is bytes, text, or None for a tombstone. A dict or a list is sent as JSON. With ``schema``, the value
+        is encoded as in `SchemaSerializer`, and the schema is registered in this broker's registry.
+
+        The record isn't compressed, so every client can read it. Its default timestamp is the real time, even if the
+        test has frozen the clock.
 
         >>> broker.send("orders", b"42", key="customer-7")
         """
+        data = encode_for_send(value, schema, topic, self)
         headers = encode_headers(headers)
-        return self._remote.send(topic, value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp_ms)
+        return self._remote.send(topic, data, key=key, headers=headers, partition=partition, timestamp_ms=timestamp_ms)
 
     def lag(self, group: str) -> int:
         """How many records of its topics a consumer group hasn't committed. Markers and aborted records don't count.
@@ -243,7 +285,7 @@ class Controls(Waits):
         stop_timeout: float = 10,
         kills: int = 10,
         seed: int | None = None,
-        schema: str | os.PathLike[str] | Mapping[str, Any] | type | None = None,
+        schema: Schema | None = None,
     ) -> None:
         """Start a service, keep it busy, kill it at the worst moments, and check that each input gets a result.
 

@@ -16,6 +16,7 @@ from walrusmq.testing.broker import Broker
 from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.spared import SPARED
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
+from walrusmq.testing.values import Schema, encode_for_send
 from walrusmq.testing.wire import OverTheWire
 
 if TYPE_CHECKING:
@@ -82,10 +83,13 @@ class ExistingBroker(OverTheWire):
         super().create_topic(name, **arguments)
         self._named.add(("topic", name))
 
-    def send(self, topic: str, *value: Any, **arguments: Any) -> RecordMetadata:
+    def send(
+        self, topic: str, value: object = None, *, schema: Schema | None = None, **arguments: Any
+    ) -> RecordMetadata:
         """Send a record to a topic. Raises a ClientError."""
+        data = encode_for_send(value, schema, topic, self)
         self._named.add(("topic", topic))
-        return super().send(topic, *value, **arguments)
+        return super().send(topic, data, **arguments)
 
     def _records(self, topic: str, view: View) -> list[Record]:
         self._named.add(("topic", topic))
@@ -183,9 +187,10 @@ async def _remove_members(admin: Admin, group: GroupDescription) -> None:
 class SharedBroker(ExistingBroker):
     """The broker of ``--walrus-port``, as one of xdist's workers sees it."""
 
-    def __init__(self, port: int, registry_port: int | None) -> None:
+    def __init__(self, port: int, registry_port: int | None, *, is_strict: bool) -> None:
         super().__init__(f"127.0.0.1:{port}")
         self.port = port
+        self._is_strict = is_strict
         if registry_port is not None:
             self.schema_registry_url = f"http://127.0.0.1:{registry_port}"
 

@@ -17,12 +17,16 @@ from walrusmq.runtime.network.address import MAX_PORT, REGISTRY_PORT
 from walrusmq.testing.arguments import arguments_from_text
 from walrusmq.testing.broker import Broker, stand_in
 from walrusmq.testing.project import PROJECT
+from walrusmq.testing.strict.delays import Choice, Delay, chosen_delays, delays_named
+from walrusmq.testing.strict.report import WorkersNotes
 
 #: Tells child processes, such as xdist's workers, that their parent already serves this port.
 SERVED_PORT_VARIABLE = "_WALRUS_PYTEST_PORT"
 
 #: What only the arguments of a single broker can give.
-ONE_BROKERS = frozenset({"users", "tls", "acls", "strict", "nodes", "port", "ports", "listen", "data.dir"})
+ONE_BROKERS = frozenset(
+    {"users", "tls", "acls", "strict", "strict.except", "nodes", "port", "ports", "listen", "data.dir"}
+)
 
 #: How long a run's start waits for the broker of ``--walrus-bootstrap``, which a fixture may have yet to start.
 FIRST_LOOK_MS = 3000
@@ -66,6 +70,7 @@ def apply_options(config: pytest.Config, options: Mapping[str, object], *, only_
         if os.environ.get(SERVED_PORT_VARIABLE) != str(port):
             try:
                 config.stash[_BROKER] = _serve(port, registry_port, _settings(config), cleanup)
+                config.pluginmanager.register(WorkersNotes())
             except Exception as error:  # pytest would show any other type as an internal error, with a traceback
                 # An editor looks for tests while they run. Whoever has the port then serves the imports.
                 if not (only_collects and getattr(error, "errno", None) == errno.EADDRINUSE):
@@ -82,12 +87,14 @@ def session_broker(config: pytest.Config) -> Iterator[Broker]:
     elif _BROKER in config.stash:
         yield config.stash[_BROKER]
     elif _PORTS not in config.stash:
-        with Broker(**_settings(config)) as broker:
+        broker = Broker(**_settings(config))
+        broker._is_shared = True
+        with broker:
             yield broker
     else:
         from walrusmq.testing.existing import SharedBroker
 
-        with SharedBroker(*config.stash[_PORTS]) as other:
+        with SharedBroker(*config.stash[_PORTS], is_strict=bool(_delays_of_port(config, Choice()))) as other:
             yield cast(Broker, other)
 
 
@@ -101,6 +108,17 @@ def existing_broker(config: pytest.Config, address: str) -> Iterator[Broker]:
 
     with ExistingBroker(address, has_other_users=config.stash[_HAS_OTHER_USERS]) as broker:
         yield cast(Broker, broker)
+
+
+def misses_port(config: pytest.Config, mark: Choice) -> bool:
+    """Whether a mark would change the broker of ``--walrus-port``, but another process serves that."""
+    is_elsewhere = _PORTS in config.stash and _BROKER not in config.stash
+    return is_elsewhere and _delays_of_port(config, mark) != _delays_of_port(config, Choice())
+
+
+def _delays_of_port(config: pytest.Config, mark: Choice) -> frozenset[Delay]:
+    settings = _settings(config)
+    return chosen_delays(mark, Choice.checked(settings.get("strict"), settings.get("strict_except")), PROJECT.choice)
 
 
 def _look_for_other_users(config: pytest.Config, address: str) -> None:
@@ -131,8 +149,15 @@ def _set_up_project(config: pytest.Config, cleanup: ExitStack, *, is_strict: boo
         _check_defaults(config, settings)
 
     patch = cleanup.enter_context(pytest.MonkeyPatch.context())
-    patch.setattr(PROJECT, "is_strict", is_strict)
+    patch.setattr(PROJECT, "choice", Choice(is_strict, _exceptions(config)))
     patch.setattr(PROJECT, "settings", settings)
+
+
+def _exceptions(config: pytest.Config) -> frozenset[Delay]:
+    try:
+        return delays_named(config.getini("walrus_strict_except"))
+    except (TypeError, ValueError) as error:
+        raise pytest.UsageError(f"walrus_strict_except: {error}") from None
 
 
 def _check_defaults(config: pytest.Config, settings: Mapping[str, str]) -> None:

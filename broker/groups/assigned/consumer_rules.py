@@ -52,7 +52,7 @@ class GroupRules:
     @property
     def takes_shortcuts(self) -> bool:
         """Whether heartbeats are quicker after a change, and a member that seems replaced loses its session early."""
-        return not self._settings.imitates_kafka
+        return not self._settings.keeps_heartbeat_intervals
 
     def timing(self, group_id: str) -> Timing:
         """Return a group's current session timeout and heartbeat interval."""

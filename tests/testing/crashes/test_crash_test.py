@@ -101,6 +101,12 @@ def test_dicts_are_encoded_with_the_schema_and_the_service_finds_the_registry():
     schema = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
     failure = verdict(service("with_avro"), record=lambda n: {"id": n}, schema=schema)
     assert re.search(r"got \{'id': \d+\}", failure)
+    assert "schema=" not in failure
+
+
+def test_a_schema_is_suggested_if_the_service_has_got_inputs_without_one_and_used_none():
+    assert re.search(r"no verdict: .*schema=", verdict(service("with_avro"), record=lambda n: {"id": n}), re.DOTALL)
+    assert "schema=" not in verdict(python("raise SystemExit('no settings')"), record=lambda n: {"id": n})
 
 
 def test_kafka_go_is_told_to_fetch_and_then_commit():

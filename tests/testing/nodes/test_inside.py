@@ -11,7 +11,7 @@ from statistics import median
 
 import pytest
 from aiokafka import AIOKafkaConsumer
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, ShareConsumer
 from support.clients.confluent import produce_values
 from support.clients.kit import values_in
 from support.waiting import PATIENCE_S
@@ -166,6 +166,25 @@ def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
             member.commit(asynchronous=False)
             shared.reset()
             assert shared.groups == {}
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("protocol", ["consumer", "share"])
+def test_a_running_consumer_joins_again_after_a_reset(walrus: Broker, protocol: str) -> None:
+    config = {"bootstrap.servers": walrus.bootstrap_servers, "group.id": "billing", "log_level": 0}
+    member = ShareConsumer(config) if protocol == "share" else Consumer(config | {"group.protocol": protocol})
+    walrus.create_topic("orders")
+    member.subscribe(["orders"])
+
+    def has_partitions() -> bool:
+        member.poll(0.05)
+        return any(each.partitions for group in walrus.groups.values() for each in group.members)
+
+    for _ in range(2):
+        walrus.wait_for(has_partitions, timeout=PATIENCE_S)
+        walrus.reset()
+        walrus.create_topic("orders")
+    member.close()
 
 
 @pytest.mark.slow

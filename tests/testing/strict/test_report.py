@@ -1,15 +1,21 @@
 """pytest's options for all test brokers, and what its report says about the differences from Kafka."""
 
+import re
 import subprocess
 import sys
 
 import pytest
-from support.processes.pages import snippets
+from support.processes.broker_process import free_port
+from support.processes.pages import ROOT, snippets
 from support.processes.pytest_runs import LIMIT_S
 from support.processes.pytest_runs import pytest_report as report
 
+from walrusmq.testing.strict.delays import REMEDIES, Delay
+
 pytestmark = pytest.mark.slow
 
+PAGE = "docs/guides/strict-remedies.md"
+LIBRARIES = ("confluent-kafka-python", "kafka-python", "aiokafka", "walrusmq", "sarama")
 TESTS = """
 import pytest
 from walrusmq.blocking import Admin
@@ -89,7 +95,7 @@ def test_the_guides_example_fails_with_the_switch_as_the_guide_shows(tmp_path):
     (shown,) = snippets("docs/guides/green-tests.md", "console")
     said = report(tmp_path, test, "--walrus-strict")
     assert "1 failed" in said
-    assert "".join(shown.splitlines(keepends=True)[-2:]) in said
+    assert "".join(shown.splitlines(keepends=True)[3:]) in said
     assert "1 passed" in report(tmp_path, test.replace("poll(2)", "poll(30 if not orders else 0)"), "--walrus-strict")
 
 
@@ -99,3 +105,108 @@ def test_run_says_what_was_strict_if_its_command_fails():
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
     assert done.returncode == 1
     assert "As Kafka may, the strict broker\n- refused the topic 't'" in done.stderr
+    assert done.stderr.endswith("pass --strict-except limits\n")
+
+    command[4:5] = ["--strict-except", "limits"]
+    assert subprocess.run(command, capture_output=True, timeout=LIMIT_S, check=False).returncode == 0
+
+
+HASTY = """
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+
+def create_and_list(name, **given):
+    admin = AdminClient({{"bootstrap.servers": "127.0.0.1:{port}"}})
+    admin.create_topics([NewTopic(name, 1, **given)])[name].result()
+    assert name in admin.list_topics(timeout=30).topics
+
+def test_before(): create_and_list("before", replication_factor=12)
+
+@pytest.mark.walrus(strict=False)
+def test_exempt(walrus_session): create_and_list("exempt", replication_factor=12)
+
+@pytest.mark.walrus(strict_except=["new-topics"])
+def test_partly_exempt(): create_and_list("partly", replication_factor=12)
+
+def test_after(): create_and_list("after", replication_factor=12)
+
+def test_unrelated():
+    assert False
+"""
+
+
+def sections_in(said):
+    """Each failed test's part of the report."""
+    parts = re.split(r"^_+ (test_\w+) _+$", said.partition("= walrus strict =")[0], flags=re.MULTILINE)
+    return dict(zip(parts[1::2], parts[2::2], strict=True))
+
+
+def test_a_mark_changes_the_shared_broker_for_its_own_test(tmp_path):
+    port = free_port()
+    said = report(tmp_path, HASTY.format(port=port), "--walrus-strict", "--walrus-port", str(port))
+    assert sections_in(said).keys() == {"test_before", "test_partly_exempt", "test_after", "test_unrelated"}
+    assert "limits (3 tests)" in said
+
+
+def test_with_xdist_a_failure_has_the_effects_of_its_own_time_and_a_mark_says_that_it_cant_help(tmp_path):
+    port = free_port()
+    said = report(tmp_path, HASTY.format(port=port), "--walrus-strict", "--walrus-port", str(port), "-n", "1")
+    refused = {test: re.findall(r"- refused the topic '(\w+)'", text) for test, text in sections_in(said).items()}
+    assert refused == {
+        "test_before": ["before"],
+        "test_exempt": ["exempt"],
+        "test_partly_exempt": ["partly"],
+        "test_after": ["after"],
+        "test_unrelated": [],
+    }
+    assert "the mark walrus can't change the broker of --walrus-port" in sections_in(said)["test_exempt"]
+    assert "test_it.py::test_exempt (and 1 other test): the mark walrus can't" in said
+
+
+CONTAINER = """
+import pytest
+from testcontainers.kafka import KafkaContainer
+from walrusmq.blocking import Admin
+
+@pytest.fixture(scope="session")
+def admin():
+    with KafkaContainer() as kafka, Admin(kafka.get_bootstrap_server()) as admin:
+        yield admin
+
+@pytest.mark.walrus(strict=False)
+def test_exempt(admin): admin.create_topic("exempt", replication_factor=12)
+def test_strict(admin): admin.create_topic("strict", replication_factor=12)
+"""
+
+
+def test_a_container_that_an_exempt_test_has_started_is_strict_for_the_next(tmp_path):
+    said = report(tmp_path, CONTAINER, "--walrus-strict", "--walrus-containers", "-W", "ignore::DeprecationWarning")
+    assert sections_in(said).keys() == {"test_strict"}
+
+
+def test_the_line_that_the_report_ends_with_turns_a_red_suite_green(tmp_path):
+    (test,) = snippets("docs/guides/green-tests.md", "python")
+    tests = f"{TESTS}\n{test.replace('poll(2)', 'poll(2 if not orders else 0)')}"
+    said = report(tmp_path, tests, "--walrus-strict", "-k", "swapped or job", ini="walrus_strict_except = segments")
+    (line,) = re.findall(r"^walrus_strict_except = .*", said, re.MULTILINE)
+    assert line == "walrus_strict_except = first-rebalance segments limits"
+    assert "1 passed" in report(tmp_path, tests, "--walrus-strict", "-k", "swapped", ini=line)
+
+    said = report(tmp_path, tests, "--walrus-strict", ini="walrus_strict_except = limit")
+    assert said.startswith("ERROR: walrus_strict_except: a strict broker has no delay 'limit'")
+
+
+def test_each_delay_has_a_remedy_whose_links_lead_to_a_section():
+    headings = re.findall(r"^##+ (.*)", (ROOT / PAGE).read_text(), re.MULTILINE)
+    links = {REMEDIES[delay].link(library) for delay in Delay for library in LIBRARIES}
+    assert links == {f"{PAGE}#{heading.lower().replace(' ', '-')}" for heading in headings}
+
+
+def test_the_examples_of_the_remedies_pass_with_the_switch(tmp_path):
+    examples = snippets(PAGE, "python")
+    for example in examples:
+        (tmp_path / example.split()[1]).write_text(example)
+
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--walrus-strict", "-n", "2"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert f" {len(examples)} passed" in done.stdout, done.stdout

@@ -4,9 +4,9 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from support.nodes.embedded import Wire
-from support.waiting import PATIENCE_S
+from support.waiting import PATIENCE_S, eventually
 from support.wire.reading import only_partition
 
 from walrusmq.blocking import Admin
@@ -18,11 +18,15 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from walrusmq.testing import Broker
 from walrusmq.testing.existing import ExistingBroker
 from walrusmq.testing.nodes.local_broker import LocalBroker
 from walrusmq.testing.nodes.local_cluster import LocalCluster
-from walrusmq.testing.strict import late_metadata, late_writes
+from walrusmq.testing.state import maintenance
+from walrusmq.testing.strict import late_assignments, late_metadata, late_writes
+from walrusmq.testing.strict.delays import Delay
 from walrusmq.testing.strict.notes import NOTES
 
 LONG_S = 10 * PATIENCE_S
@@ -186,7 +190,7 @@ async def test_a_transaction_shows_after_its_commit_but_at_once_to_the_kit_and_i
     assert "transaction of 'x'" in noted()
 
 
-async def test_a_share_worker_gets_its_partitions_with_its_second_heartbeat(strict):
+async def test_only_a_share_groups_first_worker_gets_its_partitions_with_its_second_heartbeat(strict, monkeypatch):
     strict.create_topic("t")
     async with wire_to(strict) as wire, asyncio.timeout(PATIENCE_S):
         await wire.ask(FindCoordinatorRequest(key="g"), 3)
@@ -195,11 +199,17 @@ async def test_a_share_worker_gets_its_partitions_with_its_second_heartbeat(stri
         while first.error_code:  # the coordinator is loading
             first = await wire.ask(request, 1)
         assert (first.assignment, first.heartbeat_interval_ms) == (None, 5000)
+        (group,) = (await wire.ask(ShareGroupDescribeRequest(group_ids=["g"]), 1)).groups
+        assert group.members[0].assignment.topic_partitions == []
 
         second = await wire.ask(
             ShareGroupHeartbeatRequest(group_id="g", member_id="m", member_epoch=first.member_epoch), 1
         )
         assert [topic.partitions for topic in second.assignment.topic_partitions] == [[0]]
+
+        monkeypatch.setattr(late_assignments, "STARTING_S", 0)
+        later = await wire.ask(ShareGroupHeartbeatRequest(group_id="g", member_id="n", subscribed_topic_names=["t"]), 1)
+        assert [topic.partitions for topic in later.assignment.topic_partitions] == [[0]]
 
 
 @pytest.mark.medium
@@ -246,3 +256,141 @@ def test_the_kit_sees_the_records_that_a_strict_cluster_has_not_replicated_yet(m
         producer.produce("t", "a")
         assert producer.flush(PATIENCE_S) == 0
         assert len(cluster.records("t")) == 1
+
+
+@pytest.mark.slow
+def test_only_records_with_acks_1_are_held_and_the_report_says_so(monkeypatch):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    single = {"offsets_topic_num_partitions": 1, "transaction_state_log_num_partitions": 1}
+    with LocalCluster(strict=True, strict_except="transactions", replica_lag_time_max_ms=600_000, **single) as cluster:
+        cluster.create_topic("t", partitions=6, replication_factor=3)
+        config = {"bootstrap.servers": cluster.bootstrap_servers}
+        hasty = Producer(config | {"acks": 1})
+        consumer = Consumer(config | {"group.id": "g"})
+        transactional = Producer(config | {"transactional.id": "x"})
+        cluster.coordinator("g")
+
+        for needs_followers in (
+            lambda: consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False),
+            lambda: transactional.init_transactions(PATIENCE_S),
+            lambda: cluster._ask(lambda node: maintenance.roll_over(node.services, "t")),
+        ):
+            for index in range(6):
+                hasty.produce("t", "a", partition=index)
+            assert hasty.flush(PATIENCE_S) == 0
+            needs_followers()
+        consumer.close()
+
+        hasty.produce("t", "last", partition=0)
+        assert hasty.flush(PATIENCE_S) == 0
+        with ExistingBroker(cluster.bootstrap_servers) as other_process:
+            assert len(other_process.records("t")) == 19
+    assert "kept records of 't' with acks=1 from followers and consumers" in noted()
+
+
+def begin_transaction(broker):
+    broker.create_topic("t")
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": "x", "log_level": 0})
+    producer.init_transactions(PATIENCE_S)
+    producer.begin_transaction()
+    producer.produce("t", "a")
+    assert producer.flush(PATIENCE_S) == 0
+    return producer
+
+
+@pytest.mark.medium
+def test_the_kit_sees_a_transaction_that_was_committed_just_before_a_kill(strict, monkeypatch):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    begin_transaction(strict).commit_transaction(PATIENCE_S)
+    strict.kill()
+    strict.restart()
+    assert len(strict.records("t")) == 1
+
+
+@pytest.mark.medium
+def test_the_kits_abort_is_not_held_after_a_failed_commit(strict, monkeypatch):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    producer = begin_transaction(strict)
+    strict.fail("EndTxn", error="TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
+    with pytest.raises(KafkaException):
+        producer.commit_transaction(PATIENCE_S)
+
+    strict.time_out_transaction("x")
+    assert "transaction of 'x'" not in noted()
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("configs", "seconds"), [({"segment_ms": 60_000}, 90), ({"segment_bytes": 1500}, 0)])
+def test_the_record_that_is_too_late_or_too_large_for_a_segment_begins_the_next(strict, configs, seconds):
+    strict.create_topic("t", cleanup_policy="compact", **configs)
+    strict.send("t", bytes(10), key="k")
+    strict.send("t", bytes(1000), key="k")
+    strict.clock.advance(seconds=seconds)
+    strict.send("t", bytes(1000), key="k")
+
+    (partition,) = strict._host.node.image.topics_by_name["t"].partitions
+    assert ([segment.end_offset for segment in partition.sealed], partition.open.first_offset) == ([2], 2)
+
+
+@pytest.mark.medium
+def test_retention_deletes_the_newest_segment_only_once_all_of_it_has_expired(strict):
+    def count_after(minutes):
+        strict.clock.advance(minutes=minutes)
+        for _ in range(2):  # the first check seals
+            strict._ask(lambda node: node.partitions.retention.apply())
+            strict._ask(lambda node: node.rollovers.finish(PATIENCE_S))
+        return len(strict.records("t"))
+
+    strict.create_topic("t", retention_ms=600_000)
+    strict.send("t", b"old")
+    strict.clock.advance(minutes=8)
+    strict.send("t", b"new", timestamp_ms=strict.clock.now_ms())
+    assert [count_after(4), count_after(8)] == [2, 0]
+    assert "kept the newest segment of 't' open" in noted()
+
+
+def rules_of(broker):
+    """What each delay changes in the node itself."""
+
+    async def read(node):
+        settings = node.settings
+        return {
+            Delay.FIRST_REBALANCE: node.services.groups()._limits.initial_delay_ms,
+            Delay.HEARTBEATS: (settings.keeps_heartbeat_intervals, settings.group_share_heartbeat_interval_ms),
+            Delay.REPLICATION: settings.answers_acks_1_alone,
+            Delay.SEGMENTS: (settings.seals_only_on_append, settings.monitor_check_ms),
+        }
+
+    return broker._ask(read)
+
+
+def test_a_delay_that_is_turned_off_is_as_without_the_switch_also_in_a_running_broker(strict):
+    with LocalBroker() as broker:
+        kind, all_on = rules_of(broker), rules_of(strict)
+        for delay, value in kind.items():
+            assert value != all_on[delay]
+            for running in (broker, strict):
+                running.choose_delays([other for other in Delay if other is not delay])
+                assert rules_of(running) == all_on | {delay: value}
+
+
+@pytest.mark.parametrize(("wrong", "error"), [(["new-topic"], ValueError), ([1], TypeError), (True, TypeError)])
+def test_a_wrong_name_of_a_delay_is_refused(wrong, error):
+    with pytest.raises(error, match="new-topics"):
+        Broker(strict_except=wrong)
+
+
+@pytest.mark.medium
+def test_only_a_member_of_an_empty_group_is_said_to_have_waited():
+    with LocalBroker(strict=True, group_initial_rebalance_delay_ms=1) as broker:
+        broker.create_topic("t")
+        config = {"bootstrap.servers": broker.bootstrap_servers, "group.id": "g", "heartbeat.interval.ms": 50}
+        members = []
+        for has_waited in (True, False):
+            members.append(Consumer(config))
+            members[-1].subscribe(["t"])
+            eventually(lambda: "g" in broker.groups and len(broker.groups["g"].members) == len(members))
+            assert ("first rebalance" in noted()) == has_waited
+
+        for member in members:
+            member.close()

@@ -21,6 +21,8 @@ from testcontainers.core.network import Network
 
 from walrusmq.broker.settings import SettingError
 from walrusmq.certificates import make_certificates
+from walrusmq.testing.project import PROJECT
+from walrusmq.testing.strict.delays import Choice
 from walrusmq.testing.without_docker import NeedsDocker, local_container
 from walrusmq.testing.without_docker.library import replacing_docker
 from walrusmq.testing.without_docker.start_script import variables_of
@@ -336,3 +338,27 @@ def test_redpanda_starts_without_the_extra_even_if_its_command_names_a_registry(
         assert container.get_exposed_port(9092)
         with pytest.raises(ImportError, match="the extra is missing"):
             container.get_exposed_port(18081)
+
+
+DELAY = "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS"
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(
+    ("is_strict", "defaults", "new_container", "delay_ms"),
+    [
+        (True, {}, KafkaContainer, "3000"),
+        (True, {}, lambda: KafkaContainer().with_env(DELAY, "0"), "0"),
+        (False, {}, KafkaContainer, "0"),
+        (False, {"group.initial.rebalance.delay.ms": "7"}, KafkaContainer, "0"),
+    ],
+)
+def test_strictness_wins_over_the_librarys_variable_but_not_the_tests(
+    monkeypatch, is_strict, defaults, new_container, delay_ms
+):
+    monkeypatch.setattr(PROJECT, "choice", Choice(is_strict))
+    monkeypatch.setattr(PROJECT, "settings", defaults)
+    with new_container() as kafka:
+        admin = AdminClient({"bootstrap.servers": kafka.get_bootstrap_server()})
+        (configs,) = admin.describe_configs([ConfigResource("broker", "1")]).values()
+        assert configs.result(LIMIT_S)["group.initial.rebalance.delay.ms"].value == delay_ms

@@ -7,10 +7,10 @@ blamed on the right kill.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from signal import Signals
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.runtime.timing.clock import perf_counter
@@ -75,6 +75,8 @@ class CrashTest:
         self._results_error: Exception | None = None
         """The error of the latest call of ``results``."""
         self._resumes_without_commits = False
+        self._has_plain_inputs = False
+        self._has_had_results = False
         self._schedule = Schedule(options.seed)
         self._burst = 0
         self._reading_s = 0.0
@@ -91,7 +93,8 @@ class CrashTest:
             self._crash_at_each_moment()
         except Failure as failure:
             self._supervisor.kill()  # this waits for the rest of the output
-            message = failures.describe_failure(failure, self._options.seed, self._supervisor.output())
+            hint = failures.SCHEMA_HINT if isinstance(failure, NoVerdict) and self._may_expect_schema() else ""
+            message = failures.describe_failure(f"{failure}{hint}", self._options.seed, self._supervisor.output())
             raise AssertionError(message) from self._results_error
         finally:
             self._handle.clean_up("close")
@@ -101,6 +104,10 @@ class CrashTest:
 
         input_count = len(self._inputs.result_counts)
         report_pass(failures.describe_pass(self._kills, input_count, len(self._inputs.repeated()), self._options.seed))
+
+    def _may_expect_schema(self) -> bool:
+        """Whether the service has got inputs without a schema, and could use none of them."""
+        return self._has_plain_inputs and not self._has_had_results
 
     def _crash_at_each_moment(self) -> None:
         # The kills that find the most come first, because a loss costs a whole grace period on top.
@@ -453,6 +460,7 @@ class CrashTest:
     def _send(self, count: int) -> None:
         planned = self._inputs.plan(count, sorted(self._status.start_offsets))
         records = [self._options.build_input(number, partition) for number, partition in planned.items()]
+        self._has_plain_inputs |= self._options.serialize is None and any(map(_is_plain, records))
         if records:
             self._inputs.add(self._supervisor.send(records))
 
@@ -467,6 +475,7 @@ class CrashTest:
         self._results_error = None
 
         result_counts = Counter(map(input_number, results))
+        self._has_had_results |= bool(result_counts)
         if unsent := result_counts.keys() - self._inputs.positions.keys():
             raise NoVerdict(f"results() names {listed(unsent)}, which this test hasn't sent")
         self._inputs.update(result_counts, perf_counter())
@@ -500,3 +509,8 @@ class CrashTest:
         if self._kills and self._inputs.result_counts:
             return f" (the last kill was {self._kills[-1]})"
         return ""
+
+
+def _is_plain(record: Mapping[str, Any]) -> bool:
+    """A value that the test has encoded with a registry's schema begins with a zero."""
+    return bool(record["value"][:1] != b"\0")

@@ -15,6 +15,10 @@ SHOWN_INPUTS = 10
 SHOWN_LINES = 20
 DUPLICATES_LINK = "docs/guides/at-least-once.md#check-for-duplicates"
 RULES_LINK = "docs/guides/at-least-once.md#fix-your-service"
+SCHEMA_HINT = (
+    "\nThe inputs were sent without a schema. If the service expects one, as an Avro or Protobuf deserializer does, "
+    'pass it: schema="orders.avsc".'
+)
 REPEATS_FIX = Fix("store each result under a unique key, or use a transaction", DUPLICATES_LINK)
 SHUTDOWN_FIX = Fix(
     "don't commit unfinished records while shutting down, as in `finally`, or in close() with automatic commits",
@@ -86,7 +90,7 @@ def repeats(repeated: Collection[int], kill: Kill) -> Failure:
     )
 
 
-def describe_failure(failure: Failure, seed: int, output: str) -> str:
+def describe_failure(failure: str, seed: int, output: str) -> str:
     """A failure's text, its seed, and the end of the service's output."""
     text = f"{failure}\nTo repeat this schedule of kills, pass seed={seed}."
     lines = output.splitlines()[-SHOWN_LINES:]

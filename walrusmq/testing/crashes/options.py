@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import json
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, suppress
@@ -16,6 +15,7 @@ from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.testing.arguments import check_seconds
 from walrusmq.testing.crashes.status import Command
 from walrusmq.testing.errors import shown
+from walrusmq.testing.values import Serialize, encode_value
 
 __tracebackhide__ = True
 
@@ -33,7 +33,7 @@ class Options:
     group: str | None
     topic: str
     record: Callable[[int], object]
-    serialize: Callable[[object], bytes] | None
+    serialize: Serialize | None
     """Encodes a value with the test's schema."""
     key: Callable[[int], bytes | str | None] | None
     headers: Callable[[int], HeadersLike] | None
@@ -85,37 +85,11 @@ class Options:
         """The producer's arguments for an input. It goes to ``partition`` unless it has a key, which then chooses."""
         key = self.key(number) if self.key else None
         return {
-            "value": self._encode_value(self.record(number)),
+            "value": encode_value(self.record(number), self.serialize, demand="record must return"),
             "key": key,
             "headers": encode_headers(self.headers(number)) if self.headers else None,
             "partition": partition if key is None else None,
         }
-
-    def _encode_value(self, value: object) -> bytes | bytearray | str:
-        if self.serialize is not None:
-            return self.serialize(value)
-        if isinstance(value, bytes | bytearray | str):
-            return value
-        if not isinstance(value, dict | list):
-            raise TypeError(f"record must return bytes, text or a dict, unless you pass schema, not {shown(value)}")
-
-        try:
-            return json.dumps(value)
-        except TypeError as error:
-            raise TypeError(f"record must return a dict that fits JSON, unless you pass schema: {error}") from None
-
-
-def load_serializer(schema: Any, registry_url: str, topic: str) -> Callable[[object], bytes]:
-    """Register a topic's schema, and return the function that encodes its values."""
-    import asyncio
-    from concurrent.futures import ThreadPoolExecutor
-
-    from walrusmq.client import SchemaSerializer
-
-    serializer = SchemaSerializer(registry_url, schema)
-    with ThreadPoolExecutor(1) as thread:  # this one may run an event loop
-        thread.submit(asyncio.run, serializer.load(topic)).result()
-    return lambda value: serializer(value, topic)
 
 
 def checked_command(

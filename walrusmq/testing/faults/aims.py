@@ -7,7 +7,7 @@ from copy import copy
 from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.protocol.messages import API_BY_KEY, Api
 from walrusmq.protocol.schema import schema_of
 
 __tracebackhide__ = True
@@ -99,9 +99,14 @@ class RequestFilter(NamedTuple):
         return any(self.chooses(topic, partition) for topic, partition in partitions_of(request, context))
 
 
+def api_of(request: Any) -> Api:
+    """A request's type."""
+    return API_BY_KEY[schema_of(type(request)).api_key or 0]
+
+
 def api_name(request: Any) -> str:
     """Kafka's name for a request's type."""
-    return API_BY_KEY[schema_of(type(request)).api_key or 0].name
+    return api_of(request).name
 
 
 def topic_name(topic: Any, context: Context) -> str:
@@ -125,7 +130,7 @@ def partitions_of(request: Any, context: Context) -> Iterator[tuple[str, int | N
                 for topic_id, index in session.partitions:
                     yield topic_name(topic_id, context), index
 
-    for topic in _topics_in(request):
+    for topic in topics_in(request):
         name = topic_name(topic, context)
         field = _field_among(topic, PARTITION_LISTS)
         if field is None:
@@ -135,7 +140,7 @@ def partitions_of(request: Any, context: Context) -> Iterator[tuple[str, int | N
                 yield name, _index(partition)
 
 
-def _topics_in(request: Any) -> Iterator[Any]:
+def topics_in(request: Any) -> Iterator[Any]:
     """The topics that a request lists. OffsetFetch may have a list for each group."""
     for struct in (request, *getattr(request, "groups", ())):
         for field in TOPIC_LISTS:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.node import Node
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
 from walrusmq.testing.at_least_once.offset_lookups import OffsetLookups
@@ -20,7 +20,10 @@ from walrusmq.testing.nodes.clock import Clock
 from walrusmq.testing.nodes.disk import TemporaryDisk, TemporaryFolder
 from walrusmq.testing.nodes.reserved_ports import ReservedPorts
 from walrusmq.testing.nodes.security import OWN_LISTENER, Security
-from walrusmq.testing.strict.strictness import Strictness
+from walrusmq.testing.state.groups import RemovedMembers
+from walrusmq.testing.strict.late_writes import HastyWrites
+from walrusmq.testing.strict.limits import Limits
+from walrusmq.testing.strict.strictness import TIMING, Strictness
 
 __tracebackhide__ = True
 
@@ -71,7 +74,8 @@ class Host:
         settings = dict(settings)
         self._environment = cast(Mapping[str, str], settings.pop("environment", {}))
         variables = _variables_in(self._environment)
-        defaults = {**DEFAULTS, **strictness.settings, **project_defaults}
+        self._given = {*project_defaults, *variables, *settings}
+        defaults = {**DEFAULTS, **project_defaults}
         self.settings = {name: value for name, value in defaults.items() if name not in variables} | settings
         if "schema.registry" in settings:
             self.settings.setdefault("schema.registry.listen", ANY_PORT)
@@ -80,11 +84,14 @@ class Host:
         self.plan = FaultPlan()
         self.offset_lookups = OffsetLookups()
         self.strictness = strictness
-        self.hasty_writes = strictness.new_hasty_writes()
+        self.hasty_writes = HastyWrites(strictness.replication, strictness.delays)
+        self.removed_members = RemovedMembers()
         self.plan.watchers += [
             self.hasty_writes,
-            *strictness.watchers(given={*project_defaults, *variables, *settings}),
+            strictness,
+            Limits(self._given, strictness.delays),
             self.offset_lookups,
+            self.removed_members,
         ]
         self.security = security
 
@@ -259,6 +266,24 @@ class Host:
         self.plan.faults.clear()
         self.own_thread().loop.call_soon_threadsafe(self.plan.end_delays)
 
+    def follow_strictness(self) -> None:
+        """Give the node the settings for the present delays. A paused node gets them before it serves again."""
+        node = self.node
+        if node is None or self.folder is None:
+            return
+
+        loaded = self._load_settings(self.folder.name)
+        self.own_thread().loop.call_soon_threadsafe(self._adopt_timing, node, loaded)
+
+    def _adopt_timing(self, node: Node, loaded: Settings) -> None:
+        settings = node.settings
+        self.strictness.set_rules(settings)
+        for name in TIMING.keys() - settings.for_all_nodes.keys() - settings.for_this_node.keys():
+            setattr(settings, SETTINGS[name].attribute, loaded.value(name))
+
+        if (groups := node.services.groups.started) is not None:
+            groups.read_limits()
+
     def _end_by(self, end: Callable[[], Coroutine[Any, Any, None]], exit_reason: str) -> None:
         thread = self.own_thread()
         self._started = None
@@ -270,6 +295,7 @@ class Host:
     async def _begin(self, folder: str) -> None:
         self._starting = asyncio.current_task()
         self._disk = TemporaryDisk()
+        self.strictness.show_topics()  # a broker reads the latest metadata before it serves
         settings = self._load_settings(folder)
 
         is_founder = self.last_node is None and not settings.join
@@ -300,11 +326,12 @@ class Host:
         self.node = self.last_node = node
 
     def _load_settings(self, folder: str) -> Settings:
-        given = self.security.settings({**self.settings, **self.addresses, "data.dir": folder})
+        timing = {name: value for name, value in self.strictness.settings.items() if name not in self._given}
+        given = self.security.settings({**self.settings, **timing, **self.addresses, "data.dir": folder})
         settings = Settings.load(given, self._environment)
         settings.hosts_listener = OWN_LISTENER
         settings.allows_tiny_segments = True
-        settings.imitates_kafka = self.strictness.is_strict
+        self.strictness.set_rules(settings)
 
         if self.registry_address is not None:
             settings.schema_registry = True

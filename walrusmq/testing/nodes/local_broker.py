@@ -14,6 +14,7 @@ from walrusmq.testing.nodes.host import Host
 from walrusmq.testing.nodes.local_controls import LocalControls, Wanted
 from walrusmq.testing.nodes.network import Network
 from walrusmq.testing.nodes.security import Security
+from walrusmq.testing.strict.delays import Choice, chosen_delays
 from walrusmq.testing.strict.strictness import Strictness
 
 __tracebackhide__ = True
@@ -41,6 +42,7 @@ class LocalBroker(LocalControls):
         acls: Iterable[Acl | list[Acl]] | None = None,
         assert_faults_used: bool = False,
         strict: bool = False,
+        strict_except: Iterable[str] = (),
         defaults: Mapping[str, object] | None = None,
         **settings: object,
     ) -> None:
@@ -49,7 +51,7 @@ class LocalBroker(LocalControls):
             {"listen": f"127.0.0.1:{port}", **dotted},
             clock or Clock(),
             security or Security(users, tls, acls),
-            strictness or Strictness(is_strict=strict),
+            strictness or Strictness(chosen_delays(Choice.checked(strict, strict_except))),
             defaults or {},
         )
         self._port = port

@@ -34,6 +34,7 @@ from walrusmq.testing.polling import POLL_S, Polling
 from walrusmq.testing.results import Group
 from walrusmq.testing.state.contents import Span, View
 from walrusmq.testing.state.replicas import shortages
+from walrusmq.testing.strict.delays import Choice, chosen_delays
 from walrusmq.testing.strict.strictness import Strictness
 from walrusmq.testing.wire import OverTheWire
 
@@ -113,7 +114,8 @@ class LocalCluster(LocalControls):
 
     def _new_brokers(self) -> tuple[LocalBroker, ...]:
         security = Security(self._settings.get("users"), bool(self._settings.get("tls")), self._settings.get("acls"))
-        strictness = Strictness(is_strict=self._settings.get("strict", False))
+        choice = Choice.checked(self._settings.get("strict"), self._settings.get("strict_except"))
+        strictness = Strictness(chosen_delays(choice))
         brokers = tuple(
             LocalBroker(self.clock, security, strictness, port=port, **self._settings) for port in self._ports
         )
@@ -232,6 +234,7 @@ class LocalCluster(LocalControls):
         return self._ask(find)
 
     def _cut(self, links: Set[Link]) -> Undo:
+        self._settle_markers()
         new = links - self._network.cut_links
         self._network.set_cut_links(self._network.cut_links | new)
         return Undo(lambda: self._heal(new))

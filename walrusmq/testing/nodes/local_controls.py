@@ -52,6 +52,7 @@ from walrusmq.testing.state.readers import Readers
 from walrusmq.testing.state.records import count_offsets, decode_reads, read_partition, span_of
 from walrusmq.testing.state.topics import create_topic, delete_quotas, delete_topics, plain_configs
 from walrusmq.testing.state.transactions import abort_transactions, fence, time_out, transactions_in
+from walrusmq.testing.strict.delays import delays_named
 
 __tracebackhide__ = True
 
@@ -131,6 +132,7 @@ class LocalControls(Contents):
     ) -> None:
         named = plain_configs(name, configs)
         self._ask(lambda node: create_topic(node.services, name, partitions, replication_factor, named))
+        self._show_topics(name)
 
     def _records(self, topic: str, view: View) -> list[Record]:
         self._settle_replication()
@@ -186,22 +188,27 @@ class LocalControls(Contents):
 
     def restart(self) -> None:
         hosts = self._open_hosts()
+        self._settle_markers()
         in_parallel(Host.shut_down, hosts)
         self._network.start(hosts)
 
     def kill(self) -> None:
+        self._settle_markers()
         self._network.kill(self._hosts_that_are_on())
 
     def shut_down(self) -> None:
+        self._settle_markers()
         in_parallel(Host.shut_down, self._hosts_that_are_on())
 
     def lose_disk(self) -> None:
         hosts = self._open_hosts()
+        self._settle_markers()
         self._network.kill(hosts)
         in_parallel(Host.wipe, hosts)
         self._network.start(hosts)
 
     def pause(self) -> AbstractContextManager[None]:
+        self._settle_markers()
         threads = [thread for host in self._hosts_that_are_on() if not (thread := host.own_thread()).is_paused]
         for thread in threads:
             thread.pause()
@@ -219,11 +226,13 @@ class LocalControls(Contents):
 
         # Delete the configs before the groups, because a share consumer sets them again when it rejoins.
         self._ask(lambda node: delete_group_configs(node.services))
-        self._ask_leaders(delete_groups, of_topic(OFFSETS_TOPIC))
+        watchers = [host.removed_members for host in self._network.hosts]
+        self._ask_leaders(partial(delete_groups, watchers), of_topic(OFFSETS_TOPIC))
 
         self._ask(lambda node: delete_quotas(node.services))
         self._keep_schema_ids()
         self._ask(lambda node: delete_topics(node.services))
+        self._show_topics()
 
     def _keep_schema_ids(self) -> None:
         async def highest(node: Node) -> dict[str, int]:
@@ -423,8 +432,22 @@ class LocalControls(Contents):
         self._wait_for_leaders(any_partition)
         self._ask_each(lambda node: node.partitions.retention.apply())
 
+    def choose_delays(self, names: Sequence[str]) -> None:
+        """Change the delays of the running nodes."""
+        for host in self._hosts:
+            host.strictness.choose(delays_named(names))
+            host.follow_strictness()
+
+    def _show_topics(self, *names: str) -> None:
+        """What the kit has done to topics shows at once, although a strict broker shows its clients' changes late."""
+        for host in self._hosts:
+            host.strictness.show_topics(*names)
+
     def _settle_markers(self) -> None:
-        """The kit sees every transaction that has ended, although a strict broker writes its markers late."""
+        """The kit sees every transaction that has ended, although a strict broker writes its markers late.
+
+        That includes a look after a fault, so those call this first.
+        """
         for host in self._hosts:
             host.strictness.markers.settle()
 

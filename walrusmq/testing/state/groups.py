@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.coordination.records import partition_for
@@ -12,19 +13,55 @@ from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.share import share_requests
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.server.handling import when_ready
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.committed import decode_assignment
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.testing.results import Group, Member
 from walrusmq.testing.state.contents import no_group
 from walrusmq.testing.state.shares import stored_states
 
 if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.handlers.context import Context, Services
     from walrusmq.segments.leader.partition import Partition
+    from walrusmq.testing.faults.injection import Handler
 
 __tracebackhide__ = True
 
 AnyGroup = ClassicGroup | ConsumerGroup | ShareGroup
+
+HEARTBEATS = ("ConsumerGroupHeartbeatRequest", "ShareGroupHeartbeatRequest")
+MAX_REMOVED_MEMBERS = 10_000
+
+
+class RemovedMembers:
+    """A `Watcher` that tells the members of a group which ``reset`` has deleted to join again.
+
+    Kafka never deletes a group that has members, so librdkafka takes GROUP_ID_NOT_FOUND as a fatal error.
+    """
+
+    def __init__(self) -> None:
+        self._members: BoundedDict[tuple[str, str], None] = BoundedDict(MAX_REMOVED_MEMBERS)
+
+    def add(self, group: str, member_ids: Iterable[str]) -> None:
+        for member_id in member_ids:
+            self._members[group, member_id] = None
+
+    def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
+        if type(request).__name__ not in HEARTBEATS:
+            return serve(request, context)
+
+        key = request.group_id, request.member_id
+
+        def as_unknown_member(response: Any) -> Any:
+            if key in self._members and getattr(response, "error_code", None) == ErrorCode.GROUP_ID_NOT_FOUND:
+                response.error_code = ErrorCode.UNKNOWN_MEMBER_ID
+            elif request.member_epoch == 0:
+                self._members.pop(key, None)
+            return response
+
+        return when_ready(serve(request, context), as_unknown_member)
 
 
 async def groups_in(node: Services, partition: Partition) -> list[Group]:
@@ -88,10 +125,12 @@ async def rebalance(node: Services, name: str) -> None:
     node.groups().act(group)
 
 
-async def delete_groups(node: Services, partition: Partition) -> None:
+async def delete_groups(watchers: Sequence[RemovedMembers], node: Services, partition: Partition) -> None:
     """Delete the groups in a partition. Members that are still there join again, and find nothing committed."""
     coordinator = node.groups()
     for group in _stored_in(node, partition):
+        for watcher in watchers:
+            watcher.add(group.group_id, group.members)
         await _remove_members(node, group, list(group.members))
         await coordinator.delete(group.group_id)
 

@@ -1,72 +1,119 @@
-"""Gives a share group's new member its partitions only with its second heartbeat, and notes what else groups wait for.
+"""Gives a share group a new topic's partitions only with a second heartbeat, and notes what else groups wait for.
 
-The node's settings cause those other delays.
+Kafka must first store where the group begins in those partitions. The node's settings cause the other delays.
 """
 
 from __future__ import annotations
 
+from collections.abc import Container
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.server.handling import when_ready
+from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.testing.faults.aims import api_name
+from walrusmq.testing.faults.refusals import changed
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
-from walrusmq.testing.strict.notes import NOTES, Note, quoted
+from walrusmq.testing.strict.delays import Delay
+from walrusmq.testing.strict.notes import note_effect, quoted
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Context
     from walrusmq.testing.faults.injection import Handler
 
 JOIN_EPOCH = 0
+STARTING_S = 1.0
+"""How long after a share group's first member others still have to wait for a second heartbeat."""
 MAX_WAITING_MEMBERS = 10_000
-KIND = "late assignments"
+MAX_STARTED_TOPICS = 10_000
 
 
 class LateAssignments:
     """A `Watcher` for all nodes of a cluster."""
 
-    def __init__(self) -> None:
+    def __init__(self, delays: Container[Delay]) -> None:
+        self._delays = delays
         self._withheld: BoundedDict[tuple[str, str], Any] = BoundedDict(MAX_WAITING_MEMBERS)
         """The assignments by group and member."""
+        self._started_s: BoundedDict[tuple[str, bytes], float] = BoundedDict(MAX_STARTED_TOPICS)
+        """When each share group was first assigned a topic, by its id."""
 
     def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
         if context.client_id == OWN_CLIENT_ID:
             return serve(request, context)
 
-        match type(request).__name__:
-            case "JoinGroupRequest" if not request.member_id:
-                if delay_ms := context.node.settings.group_initial_rebalance_delay_ms:
-                    wait = f"delayed the first rebalance of the group {quoted(request.group_id)}"
-                    NOTES.add(Note(KIND, f"{wait} by {delay_ms / 1000:g} s (group.initial.rebalance.delay.ms)"))
-            case "ConsumerGroupHeartbeatRequest" if request.member_epoch == JOIN_EPOCH:
-                return when_ready(serve(request, context), partial(_note_heartbeats, request))
-            case "ShareGroupHeartbeatRequest":
-                return when_ready(serve(request, context), partial(self._assign_late, request))
+        match api_name(request):
+            case "JoinGroup" if Delay.FIRST_REBALANCE in self._delays:
+                _note_first_rebalance(request.group_id, context)
+            case "ConsumerGroupHeartbeat":
+                return when_ready(serve(request, context), partial(self._note_heartbeats, request, context))
+            case "ShareGroupHeartbeat":
+                return when_ready(serve(request, context), partial(self._assign_late, request, context))
+            case "ShareGroupDescribe":
+                return when_ready(serve(request, context), self._without_withheld)
         return serve(request, context)
 
-    def _assign_late(self, request: Any, response: Any) -> Any:
+    def _assign_late(self, request: Any, context: Context, response: Any) -> Any:
         if getattr(response, "error_code", True):
             return response
 
-        key = request.group_id, response.member_id
+        key = request.group_id, response.member_id or request.member_id
         withheld = self._withheld.pop(key, None)
-        if request.member_epoch > JOIN_EPOCH and response.assignment is None:
-            response.assignment = withheld
-        elif request.member_epoch == JOIN_EPOCH and response.assignment is not None:
-            self._withheld[key] = response.assignment
-            response.assignment = None
+        if response.assignment is None:
+            response.assignment = withheld if request.member_epoch > JOIN_EPOCH else None
+            return response
 
+        is_starting = self._is_starting(request.group_id, response.assignment)
+        if not (is_starting and request.member_epoch == JOIN_EPOCH and Delay.HEARTBEATS in self._delays):
+            return self._note_heartbeats(request, context, response)
+
+        self._withheld[key] = response.assignment
+        response.assignment = None
+
+        seconds = response.heartbeat_interval_ms / 1000
+        text = f"gave a new member of {quoted(request.group_id)} its partitions only after {seconds:g} s"
+        note_effect(Delay.HEARTBEATS, text, context)
+        return response
+
+    def _is_starting(self, group: str, assignment: Any) -> bool:
+        """Whether all of these topics are new to the group."""
+        now_s = perf_counter()
+        keys = [(group, topic.topic_id) for topic in assignment.topic_partitions]
+        for key in keys:
+            self._started_s[key] = self._started_s.get(key, now_s)
+        return bool(keys) and all(now_s < self._started_s.get(key, now_s) + STARTING_S for key in keys)
+
+    def _without_withheld(self, response: Any) -> Any:
+        for group in getattr(response, "groups", ()):
+            for member in group.members:
+                if (group.group_id, member.member_id) in self._withheld:
+                    member.assignment = changed(member.assignment, topic_partitions=[])
+        return response
+
+    def _note_heartbeats(self, request: Any, context: Context, response: Any) -> Any:
+        if getattr(response, "error_code", True) or Delay.HEARTBEATS not in self._delays:
+            return response
+
+        if request.member_epoch == JOIN_EPOCH or response.assignment is not None:
             seconds = response.heartbeat_interval_ms / 1000
-            text = f"gave a new member of {quoted(request.group_id)} its partitions only after {seconds:g} s"
-            NOTES.add(Note(KIND, text))
+            text = (
+                f"let the members of {quoted(request.group_id)} learn of changes only every "
+                f"{seconds:g} s, and a crashed one keep its partitions for its whole session"
+            )
+            note_effect(Delay.HEARTBEATS, text, context)
         return response
 
 
-def _note_heartbeats(request: Any, response: Any) -> Any:
-    if not getattr(response, "error_code", True):
-        text = (
-            f"let the members of {quoted(request.group_id)} learn of changes only every "
-            f"{response.heartbeat_interval_ms / 1000:g} s, and a crashed one keep its partitions for its whole session"
-        )
-        NOTES.add(Note(KIND, text))
-    return response
+def _note_first_rebalance(name: str, context: Context) -> None:
+    """Only a group without members waits."""
+    try:
+        group = context.node.groups().group(name)
+    except KafkaError:  # the handler refuses the request with this error
+        return
+
+    delay_ms = context.node.settings.group_initial_rebalance_delay_ms
+    if delay_ms and not getattr(group, "members", None):
+        wait = f"delayed the first rebalance of the group {quoted(name)} by {delay_ms / 1000:g} s"
+        note_effect(Delay.FIRST_REBALANCE, f"{wait} (group.initial.rebalance.delay.ms)", context)

@@ -14,6 +14,7 @@ from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.testing.faults.aims import topic_name
 from walrusmq.testing.faults.refusals import refuse_part
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
+from walrusmq.testing.strict.delays import Delay
 from walrusmq.testing.strict.notes import NOTES, Note, quoted
 
 if TYPE_CHECKING:
@@ -46,23 +47,28 @@ class Objection(NamedTuple):
 
     def note(self, *, is_strict: bool) -> None:
         verb = "refused" if is_strict else "Kafka would refuse"
-        NOTES.add(Note(self.kind, f"{verb} {self.what} with {self.code.name}: {self.why}", is_remark=not is_strict))
+        kind = Delay.LIMITS.value if is_strict else self.kind
+        NOTES.add(Note(kind, f"{verb} {self.what} with {self.code.name}: {self.why}", is_remark=not is_strict))
 
 
 class Limits:
     """A `Watcher`. If it isn't strict, it lets everything pass, and remarks on what the node has accepted."""
 
-    def __init__(self, given: Container[str], *, is_strict: bool) -> None:
+    def __init__(self, given: Container[str], delays: Container[Delay]) -> None:
+        """``given`` has the names of the settings that the test has chosen."""
         self._given = given
-        self._is_strict = is_strict
+        self._delays = delays
         self._checks = {
             "CreateTopicsRequest": self._create_topics,
             "AlterConfigsRequest": self._alter_configs,
             "IncrementalAlterConfigsRequest": self._alter_configs,
             "ProduceRequest": self._produce,
+            "DescribeConfigsRequest": self._describe_configs,
         }
-        if is_strict:
-            self._checks["DescribeConfigsRequest"] = _describe_configs
+
+    @property
+    def _is_strict(self) -> bool:
+        return Delay.LIMITS in self._delays
 
     def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
         check = self._checks.get(type(request).__name__)
@@ -76,16 +82,20 @@ class Limits:
         objections = {}
         for topic in request.topics:
             what = f"the topic {quoted(topic.name)}"
-            if objection := self._to_replicas(what, topic, context) or _to_topic_configs(what, topic.configs, context):
+            objection = self._to_replicas(what, topic, context) or self._to_topic_configs(what, topic.configs, context)
+            if objection:
                 objections[topic.name] = objection
-        if not objections:
-            return serve(request, context)
 
         if self._is_strict:
             request.topics = [topic for topic in request.topics if topic.name not in objections]
 
         def conclude(response: Any) -> Any:
-            accepted = {result.name for result in getattr(response, "topics", ()) if not result.error_code}
+            if not hasattr(response, "topics"):  # a fault has dropped the connection
+                return response
+            if self._is_strict:
+                _hide_own_configs(response.topics)
+
+            accepted = {result.name for result in response.topics if not result.error_code}
             for name, objection in objections.items():
                 if self._is_strict:
                     result = CreatableTopicResult(name=name, error_code=objection.code, error_message=objection.why)
@@ -133,6 +143,13 @@ class Limits:
         code = ErrorCode.RECORD_LIST_TOO_LARGE
         return refuse_part(serve, request, context, API_BY_KEY[PRODUCE], code, lambda *part: part in too_large)
 
+    def _describe_configs(self, serve: Handler, request: Any, context: Context) -> Any:
+        def without_ours(response: Any) -> Any:
+            _hide_own_configs(getattr(response, "results", ()))
+            return response
+
+        return when_ready(serve(request, context), without_ours) if self._is_strict else serve(request, context)
+
     def _to_replicas(self, what: str, topic: Any, context: Context) -> Objection | None:
         count = topic.replication_factor
         if count <= max(USUAL_REPLICAS, len(context.node.image.nodes)) or "allow.fewer.replicas" in self._given:
@@ -144,7 +161,7 @@ class Limits:
         configs = [config for config in resource.configs if getattr(config, "config_operation", SET) == SET]
         name = quoted(resource.resource_name)
         if resource.resource_type == ResourceType.TOPIC:
-            return _to_topic_configs(f"the configs of the topic {name}", configs, context)
+            return self._to_topic_configs(f"the configs of the topic {name}", configs, context)
         if resource.resource_type == ResourceType.GROUP:
             return self._to_group_configs(f"the configs of the group {name}", configs)
         return None
@@ -157,23 +174,22 @@ class Limits:
                 return Objection("group configs", ErrorCode.INVALID_CONFIG, what, why)
         return None
 
+    def _to_topic_configs(self, what: str, configs: Iterable[Any], context: Context) -> Objection | None:
+        settings = context.node.settings
+        objection = partial(Objection, code=ErrorCode.INVALID_CONFIG, what=what)
+        for config in configs:
+            name = config.name
+            if name == "segment.bytes" and _is_below(config.value, MIN_SEGMENT_BYTES):
+                return objection("segment.bytes", why=f"segment.bytes must be at least {MIN_SEGMENT_BYTES}")
 
-def _to_topic_configs(what: str, configs: Iterable[Any], context: Context) -> Objection | None:
-    settings = context.node.settings
-    objection = partial(Objection, code=ErrorCode.INVALID_CONFIG, what=what)
-    for config in configs:
-        name = config.name
-        if name == "segment.bytes" and _is_below(config.value, MIN_SEGMENT_BYTES):
-            return objection("segment.bytes", why=f"segment.bytes must be at least {MIN_SEGMENT_BYTES}")
+            # A program that copies a topic's described configs has ours too, which it wouldn't on Kafka.
+            is_ours = name.startswith(OWN_PREFIX) and find_topic_config(name) is not None
+            if is_ours and (self._is_strict or config.value != inherited_text(name, settings)):
+                return objection("own configs", why=f"only WalrusMQ has the config {name}")
 
-        # A program that copies a topic's described configs has ours too, which it wouldn't on Kafka.
-        is_ours = name.startswith(OWN_PREFIX) and find_topic_config(name) is not None
-        if is_ours and (settings.imitates_kafka or config.value != inherited_text(name, settings)):
-            return objection("own configs", why=f"only WalrusMQ has the config {name}")
-
-        if name == STORED and str(config.value).strip().lower() == "true" and settings.remote_storage_url is None:
-            return objection("tiered storage", why=f"{STORED} needs brokers with tiered storage")
-    return None
+            if name == STORED and str(config.value).strip().lower() == "true" and settings.remote_storage_url is None:
+                return objection("tiered storage", why=f"{STORED} needs brokers with tiered storage")
+        return None
 
 
 def _to_batch(name: str, size_bytes: int, context: Context) -> Objection | None:
@@ -192,13 +208,10 @@ def _to_batch(name: str, size_bytes: int, context: Context) -> Objection | None:
     return Objection("large batches", ErrorCode.RECORD_LIST_TOO_LARGE, f"a batch for {quoted(name)}", why)
 
 
-def _describe_configs(serve: Handler, request: Any, context: Context) -> Any:
-    def without_ours(response: Any) -> Any:
-        for result in getattr(response, "results", ()):
+def _hide_own_configs(results: Iterable[Any]) -> None:
+    for result in results:
+        if result.configs:
             result.configs = [config for config in result.configs if not config.name.startswith(OWN_PREFIX)]
-        return response
-
-    return when_ready(serve(request, context), without_ours)
 
 
 def _refused_resource(request: Any, resource_type: int, name: str, objection: Objection) -> Any:

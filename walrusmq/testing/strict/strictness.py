@@ -2,45 +2,79 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
-from typing import TYPE_CHECKING
+from collections.abc import Set
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
-from walrusmq.testing.strict.late_writes import HastyWrites, Holds, LateMarkers
-from walrusmq.testing.strict.limits import Limits
+from walrusmq.testing.faults.aims import api_name
+from walrusmq.testing.state.contents import OWN_CLIENT_ID
+from walrusmq.testing.strict.delays import Delay
+from walrusmq.testing.strict.late_writes import Holds, LateMarkers
 
 if TYPE_CHECKING:
-    from walrusmq.testing.faults.injection import Watcher
+    from walrusmq.broker.handlers.context import Context
+    from walrusmq.broker.settings import Settings
+    from walrusmq.testing.faults.injection import Handler, Watcher
 
-SETTINGS = {
-    "group.initial.rebalance.delay.ms": 3000,
-    "group.consumer.heartbeat.interval.ms": 5000,
-    "group.share.heartbeat.interval.ms": 5000,
-    "monitor.check.ms": 1000,  # or retention would lag behind a short log.retention.check.interval.ms
+TIMING = {
+    "group.initial.rebalance.delay.ms": (Delay.FIRST_REBALANCE, 3000),
+    "group.consumer.heartbeat.interval.ms": (Delay.HEARTBEATS, 5000),
+    "group.share.heartbeat.interval.ms": (Delay.HEARTBEATS, 5000),
+    "monitor.check.ms": (Delay.SEGMENTS, 1000),  # or retention would lag behind a short log.retention.check.interval.ms
 }
-"""Kafka's timing. A setting that the test or its container gives wins."""
+"""Kafka's timing, and the delay that each value belongs to. A setting that the test or its container gives wins."""
+READS = frozenset({"ListOffsets", "Fetch", "OffsetFetch", "ListTransactions"})
+"""The requests with which the kit inspects a broker that runs in another process."""
 
 
 class Strictness:
-    """What the nodes of one broker or cluster share."""
+    """What the nodes of one broker or cluster share. It is their `Watcher` for all delays that need no node's state."""
 
-    def __init__(self, *, is_strict: bool) -> None:
-        self.is_strict = is_strict
+    def __init__(self, delays: Set[Delay]) -> None:
+        self.delays: set[Delay] = set()
+        """The watchers keep this set, and look into it for each request."""
         self.markers = Holds()
         self.replication = Holds()
-        self._shared_watchers: list[Watcher] = []
-        if is_strict:
+        self._watchers: list[Watcher] = []
+        self.choose(delays)
+
+    def choose(self, delays: Set[Delay]) -> None:
+        """Change the delays. Each running node must then get its new settings."""
+        self.delays &= delays
+        self.delays |= delays
+        if delays and not self._watchers:
             from walrusmq.testing.strict.late_assignments import LateAssignments
             from walrusmq.testing.strict.late_metadata import LateMetadata
+            from walrusmq.testing.strict.late_segments import seal_before_append
 
-            self._shared_watchers += [LateMetadata(), LateAssignments(), LateMarkers(self.markers)]
+            self._topics = LateMetadata(self.delays)
+            markers = LateMarkers(self.markers, self.delays)
+            self._watchers = [seal_before_append, self._topics, LateAssignments(self.delays), markers]
 
     @property
     def settings(self) -> dict[str, int]:
-        return SETTINGS if self.is_strict else {}
+        return {name: value for name, (delay, value) in TIMING.items() if delay in self.delays}
 
-    def new_hasty_writes(self) -> HastyWrites:
-        return HastyWrites(self.replication if self.is_strict else None)
+    def set_rules(self, settings: Settings) -> None:
+        """Turn on those of Kafka's rules that the node must follow by itself."""
+        settings.keeps_heartbeat_intervals = Delay.HEARTBEATS in self.delays
+        settings.answers_acks_1_alone = Delay.REPLICATION in self.delays
+        settings.seals_only_on_append = Delay.SEGMENTS in self.delays
 
-    def watchers(self, given: Container[str]) -> list[Watcher]:
-        """The watchers for one node. ``given`` has the names of the settings that the test has chosen."""
-        return [*self._shared_watchers, Limits(given, is_strict=self.is_strict)]
+    def show_topics(self, *names: str) -> None:
+        """End the delays of these topics, or without a name of all topics."""
+        if self._watchers:
+            self._topics.show(*names)
+
+    def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
+        for watcher in self._watchers:
+            serve = partial(watcher, serve)
+
+        if self._watchers and context.client_id == OWN_CLIENT_ID and api_name(request) in READS:
+            return self._serve_when_settled(serve, request, context)
+        return serve(request, context)
+
+    async def _serve_when_settled(self, serve: Handler, request: Any, context: Context) -> Any:
+        await self.markers.settle_async()
+        await self.replication.settle_async()
+        return serve(request, context)

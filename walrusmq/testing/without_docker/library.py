@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache
+from functools import cache, wraps
 from types import ModuleType
 from typing import Any, Self
 from unittest.mock import patch
@@ -18,6 +18,8 @@ from testcontainers.core.docker_client import DockerClient
 from testcontainers.core.exceptions import ContainerStartException
 
 from walrusmq.testing.errors import ProcessDied
+from walrusmq.testing.project import PROJECT
+from walrusmq.testing.strict.delays import Delay, chosen_delays
 from walrusmq.testing.without_docker import COUNTS, NeedsDocker, needs_docker
 from walrusmq.testing.without_docker.docker_checks import has_engine, passing_checks
 from walrusmq.testing.without_docker.local_container import UNREMOVED, LocalContainer
@@ -28,7 +30,16 @@ REFUSED_ARGUMENTS = ("network", "network_mode", "networking_config", "links", "m
 #: The images of a broker, from any registry and with any tag. Tools such as kafka-ui and cp-kafka-connect don't match.
 BROKER_IMAGE = re.compile(r"(?:.*/)?(kafka|kafka-native|cp-kafka|cp-server|confluent-local|redpanda)(?:[:@][^/]*)?")
 
+DELAY_SETTING = "group.initial.rebalance.delay.ms"
+DELAY_VARIABLE = "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS"
+
 _is_building_broker = ContextVar("is_building_broker", default=False)
+
+
+class LibrarysDefault(str):
+    """A variable's value that the library has chosen, and not the test."""
+
+    __slots__ = ()
 
 
 @contextmanager
@@ -45,7 +56,34 @@ def replacing_docker() -> Iterator[None]:
             if (container_class := getattr(kafka, name, None)) is not None:
                 undo.callback(setattr, container_class, "__bases__", container_class.__bases__)
                 container_class.__bases__ = (WithoutDocker,)
+
+        constructor = _marking_default(kafka.KafkaContainer.__init__)
+        undo.enter_context(patch.object(kafka.KafkaContainer, "__init__", constructor))
         yield
+
+
+def _marking_default(construct: Callable[..., None]) -> Callable[..., None]:
+    """``KafkaContainer`` turns the first rebalance's delay off. A later ``with_env`` replaces the marked value."""
+
+    @wraps(construct)
+    def construct_and_mark(container: Any, *arguments: Any, **more: Any) -> None:
+        is_given = DELAY_VARIABLE in (more.get("env") or {})
+        construct(container, *arguments, **more)
+        if not is_given and container.env.get(DELAY_VARIABLE) == "0":
+            container.env[DELAY_VARIABLE] = LibrarysDefault("0")
+
+    return construct_and_mark
+
+
+def _variables_of(container: DockerContainer) -> dict[str, str]:
+    """A test broker has no such delay either, unless it is strict or the project sets one. Only strictness wins."""
+    variables = {name: value for name, value in container.env.items() if value is not None}
+    is_strict = Delay.FIRST_REBALANCE in chosen_delays(PROJECT.mark, PROJECT.choice)
+    if isinstance(variables.get(DELAY_VARIABLE), LibrarysDefault) and (
+        is_strict or DELAY_SETTING not in PROJECT.settings
+    ):
+        del variables[DELAY_VARIABLE]
+    return {name: str(value) for name, value in variables.items()}
 
 
 def _remove_containers_except(kept: set[LocalContainer]) -> None:
@@ -159,7 +197,7 @@ class WithoutDocker(DockerContainer):
         self._container = LocalContainer(
             name=self._name,
             image=self.image,
-            variables={name: str(value) for name, value in self.env.items() if value is not None},
+            variables=_variables_of(self),
             ports=None if is_host_network else self.ports,
             volumes={mount["bind"]: str(source) for source, mount in self.volumes.items()},
             script_path=script,
