@@ -54,6 +54,14 @@ def test_all_paths_are_served_and_the_page_asks_for_no_others() -> None:
     assert "https:" not in page
 
 
+async def test_a_proxy_is_told_not_to_hold_events_back(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        reader, writer = await asyncio.open_connection(*node.http_address)
+        writer.write(b"HEAD /live HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert b"X-Accel-Buffering: no\r\n" in await reader.read()
+        writer.close()
+
+
 async def test_viewers_beyond_the_limit_get_503(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, AsyncExitStack() as stack:
         for _ in range(MAX_VIEWERS):
