@@ -287,7 +287,7 @@ SEALED_SEGMENTS = (
         "a new copy isn't kept for its proposal",
         repairs.a_repair_arrives_after_an_inventory,
         checks.HOLDERS,
-        (Edit("broker.repair.kept_logs:KeptLogs.forget_outdated", "mark.current == current.segment", "False"),),
+        (Edit("broker.repair.kept_logs:KeptLogs.forget_outdated", "pin.current == current.segment", "False"),),
     ),
     Mistake(
         "a node removes files before it has caught up",
