@@ -43,6 +43,8 @@ OPTIONS = {
 #: The arguments of a mark that also reach brokers which the test shares with others.
 STRICTNESS = frozenset({"strict", "strict_except"})
 OWN_BROKERS = frozenset({"walrus", "walrus_cluster"})
+#: The attributes of a test's report that the summary is about. With xdist, this process may have no broker.
+NEWS = ("walrus_remarks", "walrus_fixtures", "walrus_delays", "walrus_missed_mark")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -239,7 +241,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Say what each crash test that has passed has tried, and where the brokers have differed from Kafka."""
     reports = [report for some in terminalreporter.stats.values() for report in some]
-    has_news = any(name.startswith("walrus_") for report in reports for name in getattr(report, "__dict__", ()))
+    has_news = any(hasattr(report, name) for report in reports for name in NEWS)
     if has_news or sys.modules.get("walrusmq.testing"):
         from walrusmq.testing.strict.report import write_summary
 

@@ -7,8 +7,6 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
-from walrusmq.testing.errors import shown
-
 __tracebackhide__ = True
 
 Schema: TypeAlias = str | os.PathLike[str] | Mapping[str, Any] | type
@@ -22,7 +20,7 @@ def encode_value(value: object, serialize: Serialize | None, *, demand: str) -> 
     if isinstance(value, bytes | bytearray | memoryview | str):
         return value
     if not isinstance(value, dict | list):
-        raise TypeError(f"{demand} bytes, text or a dict, unless you pass schema, not {shown(value)}")
+        raise TypeError(f"{demand} bytes, text or a dict, unless you pass schema, not {type(value).__name__}")
 
     try:
         return json.dumps(value)

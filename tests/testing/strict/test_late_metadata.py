@@ -181,7 +181,7 @@ async def is_answered_only_later(broker, clock, ask):
             await is_listed(other)
         was_waiting = not asking.done()
 
-        clock.now_s += LATE_S
+        clock.now_s += LATE_S + OPENING_S
         await asking
     return was_waiting
 
@@ -206,6 +206,12 @@ async def test_no_member_is_assigned_a_topic_that_does_not_show_yet(broker, wire
         group_id="g", member_id="m", rebalance_timeout_ms=1000, subscribed_topic_names=["t"], topic_partitions=[]
     )
     assert await is_answered_only_later(broker, clock, lambda asker: asker.ask(join, 1))
+
+
+async def test_a_planned_fault_is_not_hidden_with_its_topic(broker, wire):
+    await create(wire)
+    broker.fail("Metadata", error="LEADER_NOT_AVAILABLE")
+    assert await descriptions(wire) == {"LEADER_NOT_AVAILABLE", UNKNOWN}
 
 
 async def test_what_the_kit_does_to_a_topic_shows_at_once(broker, wire):

@@ -349,6 +349,16 @@ def test_retention_deletes_the_newest_segment_only_once_all_of_it_has_expired(st
     assert "kept the newest segment of 't' open" in noted()
 
 
+@pytest.mark.medium
+def test_the_kit_applies_a_size_limit_to_the_newest_segment(strict):
+    strict.create_topic("t", retention_bytes=2500)
+    for _ in range(5):
+        strict.send("t", bytes(1000))
+    for _ in range(2):
+        strict.apply_retention()
+        assert [record.offset for record in strict.records("t")] == [2, 3, 4]
+
+
 def rules_of(broker):
     """What each delay changes in the node itself."""
 

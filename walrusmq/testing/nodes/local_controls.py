@@ -428,6 +428,8 @@ class LocalControls(Contents):
         self._ask_each(lambda node: node.partitions.cleaner.compact_all())
 
     def apply_retention(self) -> None:
+        self._settle_replication()
+        self._ask_leaders(maintenance.trim_to_size, any_partition)
         self._ask_leaders(maintenance.seal_expired, any_partition)
         self._wait_for_leaders(any_partition)
         self._ask_each(lambda node: node.partitions.retention.apply())

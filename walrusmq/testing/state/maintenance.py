@@ -6,9 +6,11 @@ To *seal* a partition's open segment is to close it for writes, and begin a new 
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import is_open_past
+from walrusmq.testing.state.records import read_partition
 
 __tracebackhide__ = True
 
@@ -42,6 +44,24 @@ async def seal_expired(node: Services, partition: Partition) -> None:
     retention_ms = partition.config.retention_ms
     if retention_ms >= 0 and is_open_past(partition, node.clock.now_ms() - retention_ms):
         await _seal_records(node, partition)
+
+
+async def trim_to_size(node: Services, partition: Partition) -> None:
+    """Delete the batches beyond ``retention.bytes`` on a strict broker, whose segments don't shrink to that size."""
+    room_bytes = partition.config.retention_bytes
+    if room_bytes < 0 or not node.settings.seals_only_on_append:
+        return
+
+    start = partition.high_watermark
+    headers = [header for read in await read_partition(partition, "read_uncommitted") for header, _ in read.batches]
+    while headers and room_bytes > 0:
+        newest = headers.pop()
+        start = newest.base_offset
+        room_bytes -= newest.size_bytes
+
+    if headers and start > partition.log_start_offset:
+        command = MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=start)
+        await node.proposer.propose(command)
 
 
 async def _seal_records(node: Services, partition: Partition) -> None:

@@ -58,8 +58,8 @@ class Remedy(NamedTuple):
 
 REMEDIES = {
     Delay.NEW_TOPICS: Remedy(
-        "create each topic before you use it, wait until it is listed with all its partitions, and retry a request "
-        f"that then gets NOT_LEADER_OR_FOLLOWER. {RARE_ON_ONE_NODE}",
+        "create each topic before you use it, and wait until it is listed with all its partitions. If a request then "
+        f"gets NOT_LEADER_OR_FOLLOWER, also wait until a look-up of their offsets succeeds. {RARE_ON_ONE_NODE}",
         TOPIC_EXAMPLES,
     ),
     Delay.DELETED_TOPICS: Remedy(

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.segment import OpenSegment
 
 UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+ABOUT_EXISTENCE = (ErrorCode.NONE, UNKNOWN, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +65,8 @@ def undo_in_metadata(earlier: Earlier, request: Any, context: Context, response:
     for name, before in earlier.items():
         entry = _entry_of(response, name, before)
         if entry is None and not (is_listing and before is not None):
+            continue
+        if entry is not None and entry.error_code not in ABOUT_EXISTENCE:  # a test may have planned this error
             continue
 
         if before is not None and (entry is None or entry.error_code):

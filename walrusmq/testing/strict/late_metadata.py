@@ -5,7 +5,7 @@ requests for the controller, such as CreateTopics, see a change at once. Any oth
 
 - is answered as before the change: see `earlier_topics`,
 - or is refused, if it needs a partition that isn't known or open yet,
-- or else waits until the change shows, as it would on a slow broker. A deleted topic's records can't be served.
+- or else waits until the delay is over, as it would on a slow broker. A deleted topic's records can't be served.
 """
 
 from __future__ import annotations
@@ -99,6 +99,10 @@ class Change:
     def is_hidden(self) -> bool:
         return perf_counter() < self.shown_s
 
+    @property
+    def is_over(self) -> bool:
+        return perf_counter() >= self.opened_s
+
     def begin(self) -> None:
         """Count the delay from now."""
         self.shown_s = perf_counter() + LATE_S
@@ -186,7 +190,7 @@ class LateMetadata:
     def _notice(self, context: Context) -> None:
         """Begin the delay of each requested change that has happened, and forget those that are over."""
         for name, change in self._changes.copy().items():
-            if perf_counter() >= change.opened_s and self._changes.get(name) is change:
+            if change.is_over and self._changes.get(name) is change:
                 self._changes.pop(name, None)
 
         for name, change in self._requested.copy().items():
@@ -230,20 +234,20 @@ class LateMetadata:
         return serve
 
     def _answer(self, request: Any, context: Context, response: Any) -> Any:
-        hidden = {name: change for name, change in self._current(context).items() if change.is_hidden}
-        if not hidden or isinstance(response, Unanswered):
+        changes = self._current(context)
+        if not changes or isinstance(response, Unanswered):
             return response
 
         if undo := UNDOES.get(api_name(request)):
-            response = changeable(response, context)
-            for name in list(
-                undo({name: change.before for name, change in hidden.items()}, request, context, response)
-            ):
-                change = hidden.pop(name)
-                note_effect(change.kind.delay, _describe(name, change), context)
+            earlier = {name: change.before for name, change in changes.items() if change.is_hidden}
+            response = changeable(response, context) if earlier else response
+            for name in undo(earlier, request, context, response):
+                change = changes.pop(name, None)
+                if change is not None:  # a request may name a topic twice
+                    note_effect(change.kind.delay, _describe(name, change), context)
 
-        awaited = [change for name, change in hidden.items() if _gives_away(name, change, request, context, response)]
-        return _when_shown(awaited, response) if awaited else response
+        awaited = [change for name, change in changes.items() if _gives_away(name, change, request, context, response)]
+        return _when_over(awaited, response) if awaited else response
 
 
 def _refuse(change: Change, request: Any, context: Context) -> ErrorCode:
@@ -277,7 +281,7 @@ def _has_ids(request: Any, context: Context) -> bool:
 
 
 def _gives_away(name: str, change: Change, request: Any, context: Context, response: Any) -> bool:
-    """Whether a response may show a change that is hidden."""
+    """Whether a response may show a change, or its partitions, too early."""
     api = api_name(request)
     if api in SEE_ALL_CHANGES:
         return api not in HEARTBEATS or response.assignment is not None
@@ -293,8 +297,8 @@ def _gives_away(name: str, change: Change, request: Any, context: Context, respo
     return not names or not names.isdisjoint((name, ""))
 
 
-async def _when_shown(changes: list[Change], response: Any) -> Any:
-    while any(change.is_hidden for change in changes):  # noqa: ASYNC110 (another node's thread may end the delay)
+async def _when_over(changes: list[Change], response: Any) -> Any:
+    while not all(change.is_over for change in changes):  # noqa: ASYNC110 (another node's thread may end the delay)
         await asyncio.sleep(POLL_S)
     return response
 
