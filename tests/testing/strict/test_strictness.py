@@ -288,6 +288,19 @@ def test_only_records_with_acks_1_are_held_and_the_report_says_so(monkeypatch):
     assert "kept records of 't' with acks=1 from followers and consumers" in noted()
 
 
+@pytest.mark.slow
+def test_requests_that_a_strict_cluster_lets_wait_pass_the_nodes_guards():
+    with LocalCluster(strict=True) as cluster, Admin(cluster.bootstrap_servers) as admin:
+        for name in ("stays", "goes"):
+            cluster.send(name, b"a")
+            admin.reset_group("g", "earliest", name)
+
+        admin.delete_topic("goes")
+        assert admin.group_offsets("g") == {("stays", 0): 0}
+        with ExistingBroker(cluster.bootstrap_servers) as other_process:
+            assert other_process.lag("g") == 1
+
+
 def begin_transaction(broker):
     broker.create_topic("t")
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": "x", "log_level": 0})

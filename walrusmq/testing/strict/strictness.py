@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 from functools import partial
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.testing.faults.aims import api_name
@@ -67,14 +68,25 @@ class Strictness:
             self._topics.show(*names)
 
     def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
+        if not self._watchers:
+            return serve(request, context)
+
         for watcher in self._watchers:
             serve = partial(watcher, serve)
+        if context.client_id == OWN_CLIENT_ID and api_name(request) in READS:
+            serve = partial(self._serve_when_settled, serve)
 
-        if self._watchers and context.client_id == OWN_CLIENT_ID and api_name(request) in READS:
-            return self._serve_when_settled(serve, request, context)
-        return serve(request, context)
+        outcome = serve(request, context)
+        return _in_one_step(outcome) if type(outcome) is CoroutineType else outcome
 
     async def _serve_when_settled(self, serve: Handler, request: Any, context: Context) -> Any:
         await self.markers.settle_async()
         await self.replication.settle_async()
         return serve(request, context)
+
+
+async def _in_one_step(outcome: Any) -> Any:
+    """A watcher's wait adds a coroutine to the handler's, but the node's guards await a handler only once."""
+    while type(outcome) is CoroutineType:
+        outcome = await outcome
+    return outcome
