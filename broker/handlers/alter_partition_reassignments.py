@@ -126,7 +126,7 @@ def _plan(
         # The gateway shows one replica of each partition, so this client can't know that it would drop the others.
         raise InvalidReplicaAssignment(
             f"the gateway shows one replica, but {name}-{index} has {present}, and this plan would drop the others. "
-            "Connect to a node's own port, or use `walrusmq topics alter --replicas`"
+            "Connect to a node's own port, or use `walrusmq topics alter TOPIC --replicas 1`"
         )
 
     factor = partition.copies if len(nodes) == present else len(nodes)

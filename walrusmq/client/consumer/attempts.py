@@ -12,7 +12,7 @@ from typing import Any
 
 from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
-from walrusmq.client.consumer.window import Job
+from walrusmq.client.consumer.window import Item
 from walrusmq.client.handlers import (
     described,
     described_with_cause,
@@ -29,8 +29,8 @@ from walrusmq.client.tracing import Tracer
 
 ErrorTypes = type[Exception] | Iterable[type[Exception]]
 
-CURRENT_JOB: ContextVar[Job | None] = ContextVar("current job", default=None)
-"""The job whose handler is calling, also through a task or a thread that it has started."""
+CURRENT_ITEM: ContextVar[Item | None] = ContextVar("current item", default=None)
+"""The item whose handler is calling, also through a task or a thread that it has started."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -74,18 +74,18 @@ class Attempts:
     is_outage_by_cause: bool = False
     """Whether the handler has raised another error ``from`` it."""
 
-    def is_last_next(self, job: Job) -> bool:
-        """Whether one more failure makes a dead letter of the job."""
-        return self.dead_letters is not None and job.failures >= self.retries
+    def is_last_next(self, item: Item) -> bool:
+        """Whether one more failure makes a dead letter of the item."""
+        return self.dead_letters is not None and item.failures >= self.retries
 
-    async def make(self, job: Job, call: ProcessCall) -> Outcome:
+    async def make(self, item: Item, call: ProcessCall) -> Outcome:
         """Call the handler once. Raises a final error."""
-        record = job.record
+        record = item.record
         if self.deserializers.lacks_schema(record):
             await self.deserializers.try_to_load(record)
             return Outcome.VOID  # the partition may have been paused or moved meanwhile
 
-        CURRENT_JOB.set(job)
+        CURRENT_ITEM.set(item)
         try:
             if self.tracer is None:
                 await self._call(record)
@@ -95,49 +95,49 @@ class Attempts:
         except BaseException as error:
             if self.is_cancelled or is_own_cancellation(error) or not is_records_fault(error):
                 raise
-            return await self._handle_failure(job, error, call)
+            return await self._handle_failure(item, error, call)
 
         return Outcome.VOID if self.is_cancelled else Outcome.HANDLED
 
     def _call(self, record: Record) -> Awaitable[object]:
         return require_awaitable(self.handle(self.deserializers.of_one(record)))
 
-    async def _handle_failure(self, job: Job, error: BaseException, call: ProcessCall) -> Outcome:
+    async def _handle_failure(self, item: Item, error: BaseException, call: ProcessCall) -> Outcome:
         if (cause := find_cause(error, self.outage_errors)) is not None:
             self.outage = described_with_cause(error, cause)
             self.is_outage_by_cause = is_only_caused_by(error, self.outage_errors)
             return Outcome.OUTAGE
 
-        job.failures += 1
-        may_retry = job.failures <= self.retries
+        item.failures += 1
+        may_retry = item.failures <= self.retries
         if not may_retry and self.dead_letters is None:
             if isinstance(error, asyncio.CancelledError):  # raising that would end the caller's task in silence
-                raise RuntimeError(f"the handler of {job} has awaited something that was cancelled") from error
+                raise RuntimeError(f"the handler of {item} has awaited something that was cancelled") from error
             raise error
 
         if not may_retry:
             await call.wait_in_case_of_stop()
 
-        if job.is_stale:
-            log.warning("handling %s failed after a seek or a rebalance: %r", job, described(error))
+        if item.is_stale:
+            log.warning("handling %s failed after a seek or a rebalance: %r", item, described(error))
             return Outcome.VOID
 
-        if call.is_ending or job.is_after_stop:
-            log.warning("handling %s failed during a stop, so the record will come again: %r", job, described(error))
+        if call.is_ending or item.is_after_stop:
+            log.warning("handling %s failed during a stop, so the record will come again: %r", item, described(error))
             return Outcome.VOID
 
         if may_retry:
-            log.warning("handling %s failed, retrying: %r", job, described(error))
+            log.warning("handling %s failed, retrying: %r", item, described(error))
             return Outcome.FAILED
 
         assert self.dead_letters is not None
-        warn_with_traceback(log, f"giving up {job}", error)
+        warn_with_traceback(log, f"giving up {item}", error)
 
         text = described(error)
-        if reason := self.dead_letters.why_not_again(job.record):
-            log.error("handling %s failed, and the record stays in that topic, since %s: %r", job, reason, text)
+        if reason := self.dead_letters.why_not_again(item.record):
+            log.error("handling %s failed, and the record stays in that topic, since %s: %r", item, reason, text)
             return Outcome.GIVEN_UP
 
-        await self.dead_letters.send(job.record, text)
-        log.error("handling %s failed, and the record was sent to %s: %r", job, self.dead_letters.topic, text)
+        await self.dead_letters.send(item.record, text)
+        log.error("handling %s failed, and the record was sent to %s: %r", item, self.dead_letters.topic, text)
         return Outcome.GIVEN_UP

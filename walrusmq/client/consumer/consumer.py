@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
 
-from walrusmq.client.consumer.attempts import CURRENT_JOB, Attempts, ErrorTypes, check_error_types
+from walrusmq.client.consumer.attempts import CURRENT_ITEM, Attempts, ErrorTypes, check_error_types
 from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
@@ -556,8 +556,12 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
         reader = self._require_reader()
-        if (job := CURRENT_JOB.get()) is not None and job.position.where == position.where and self._calls.is_calling:
-            offset = position.keep_unfinished(job.record.offset, offset)
+        if (
+            (item := CURRENT_ITEM.get()) is not None
+            and item.position.where == position.where
+            and self._calls.is_calling
+        ):
+            offset = position.keep_unfinished(item.record.offset, offset)
 
         # An abort must not undo a rebalance callback's seek, because the callback won't run again for the retry.
         is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling
