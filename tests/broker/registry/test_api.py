@@ -11,7 +11,7 @@ from support.clients.schema_registry import Rest, avro
 from walrusmq.broker.registry.routes import ROUTES
 from walrusmq.client import SchemaDeserializer, SchemaSerializer
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.testing import Broker
+from walrusmq.testing.nodes.local_broker import LocalBroker
 
 VERSIONS = "/subjects/s/versions"
 REQUIRED = {"schema": json.dumps({"type": "record", "name": "Tide", "fields": [{"name": "depth", "type": "int"}]})}
@@ -19,7 +19,8 @@ REQUIRED = {"schema": json.dumps({"type": "record", "name": "Tide", "fields": [{
 
 @pytest.fixture(scope="module")
 def broker():
-    with Broker() as broker:
+    """It runs in this process, where mutants reach it."""
+    with LocalBroker() as broker:
         yield broker
 
 
@@ -286,3 +287,50 @@ def test_empty_requests_get_confluents_answers(rest):
     assert rest.get("/subjects?limit=0") == ["s"]
     assert rest.ok("PUT", "/config", {}) == {"compatibility": "BACKWARD"}
     assert rest.refusal("POST", "/subjects/s", {"schema": ""}) == 40403
+
+
+def test_a_read_only_subject_neither_loses_nor_gains_a_version(rest):
+    rest.register("s", avro())
+    rest.ok("PUT", "/mode/s", {"mode": "READONLY"})
+
+    assert rest.refusal("DELETE", f"{VERSIONS}/1") == 42205
+    assert rest.refusal("POST", VERSIONS, avro("a")) == 42205
+    assert rest.get(VERSIONS) == [1]
+
+
+def test_the_number_of_a_deleted_version_is_not_used_again(rest):
+    rest.register("s", avro())
+    rest.register("s", avro("a"))
+    rest.ok("DELETE", f"{VERSIONS}/2")
+
+    rest.register("s", avro("b"))
+    assert rest.get(VERSIONS) == [1, 3]
+
+
+def test_a_version_is_deleted_softly_first_and_then_for_good(rest):
+    rest.register("s", avro())
+    second = rest.register("s", avro("a"))
+    assert rest.refusal("DELETE", f"{VERSIONS}/2?permanent=true") == 40407
+    assert rest.refusal("DELETE", f"{VERSIONS}/latest?permanent=true") == 40407
+
+    assert rest.ok("DELETE", f"{VERSIONS}/latest") == 2
+    assert rest.refusal("DELETE", f"{VERSIONS}/2") == 40406
+    assert rest.get(f"/schemas/ids/{second}")
+
+    assert rest.ok("DELETE", f"{VERSIONS}/latest") == 1
+    assert rest.ok("DELETE", f"{VERSIONS}/latest?permanent=true") == 2
+    assert rest.get(f"{VERSIONS}?deleted=true") == [1]
+
+
+def test_a_subject_is_deleted_softly_first_and_then_for_good(rest):
+    assert rest.refusal("DELETE", "/subjects/s") == 40401
+    for fields in ("", "a", "ab"):
+        rest.register("s", avro(*fields))
+    rest.ok("DELETE", f"{VERSIONS}/1")
+    assert rest.refusal("DELETE", "/subjects/s?permanent=true") == 40405
+
+    assert rest.ok("DELETE", "/subjects/s") == [2, 3]
+    assert rest.refusal("DELETE", "/subjects/s") == 40404
+
+    assert rest.ok("DELETE", "/subjects/s?permanent=true") == [1, 2, 3]
+    assert rest.get("/subjects?deleted=true") == []

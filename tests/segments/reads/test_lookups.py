@@ -89,6 +89,19 @@ async def test_overstated_timestamps_cause_bounded_work_in_lookups_and_rollovers
     await store.stop()
 
 
+async def test_the_last_timestamp_of_a_sealed_segment_is_found_in_that_segment(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    image = Image()
+    partition = a_partition(store, image, NEVER)
+    append(partition, "a", "b", timestamps=[1, 2])
+    await roll(partition, image)
+    append(partition, "c", timestamps=[3])
+
+    assert await offset_for_timestamp(partition, 2) == (2, 1)
+    assert await offset_for_timestamp(partition, 3) == (3, 2)
+    await store.stop()
+
+
 async def test_the_log_may_start_in_the_middle_of_a_batch(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, None, NEVER)

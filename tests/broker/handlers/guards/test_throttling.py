@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -101,3 +102,15 @@ async def test_a_quota_that_would_not_be_enforced_is_refused(node: Node) -> None
         with pytest.raises(BrokerError, match="INVALID_REQUEST"):
             await limit(node, limits, **entity)
     assert node.image.quotas == {}
+
+
+async def test_a_fetch_does_not_wait_for_more_than_its_quota_lets_it_have(node: Node) -> None:
+    await limit(node, {"consumer_byte_rate": 1000}, user=DEFAULT)
+    async with await Wire.to(node) as wire:
+        await wire.ask(produce("t", BATCH), 9)
+
+        request = fetch("t", 0, max_wait_ms=600_000, min_bytes=1 << 20)
+        answering = asyncio.create_task(wire.ask(request, 12))
+        await until(lambda: answering.done() or node.services.fetches.waiting)
+        assert not node.services.fetches.waiting
+        assert len((await answering).responses[0].partitions[0].records) == len(BATCH)
