@@ -58,7 +58,13 @@ NEED_LEADER = frozenset(
     {"Produce", "Fetch", "ListOffsets", "DeleteRecords", "OffsetForLeaderEpoch", "DescribeProducers"}
 )
 NEED_PARTITION = NEED_LEADER | {"OffsetCommit", "TxnOffsetCommit", "AddPartitionsToTxn", "OffsetDelete"}
-SEE_DELETIONS = NEED_PARTITION | {"OffsetFetch", "ShareFetch", "ShareAcknowledge", *UNDOES} - {"Metadata"}
+SEE_DELETIONS = NEED_PARTITION | {
+    "OffsetFetch",
+    "ShareFetch",
+    "ShareAcknowledge",
+    "DescribeTopicPartitions",
+    "DescribeConfigs",
+}
 HEARTBEATS = frozenset({"ConsumerGroupHeartbeat", "ShareGroupHeartbeat"})
 SEE_ALL_CHANGES = HEARTBEATS | {
     "ConsumerGroupDescribe",
@@ -110,9 +116,8 @@ class Change:
 
     def has_added(self, index: int | None) -> bool:
         """Whether a partition is one of the new ones."""
-        return self.kind is not Kind.DELETION and (
-            self.before is None or (index or 0) >= len(self.before.open_segments)
-        )
+        count_before = 0 if self.before is None else len(self.before.open_segments)
+        return self.kind is not Kind.DELETION and (index or 0) >= count_before
 
 
 class LateMetadata:
