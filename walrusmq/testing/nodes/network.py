@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.testing.nodes.host import Host
-from walrusmq.testing.nodes.logs import without_logs_of_kills
+from walrusmq.testing.nodes.logs import without_logs, without_logs_of_kills
 
 __tracebackhide__ = True
 
@@ -42,8 +42,10 @@ class Network:
 
         links = self.links_of(hosts) - self.cut_links
         self.set_cut_links(self.cut_links | links)
+        threads = {host.thread.ident for host in hosts if host.thread is not None}
         try:
-            with without_logs_of_kills():
+            # A dying node's check of its disk's health doesn't name the cause.
+            with without_logs_of_kills(), without_logs(lambda record: record.thread in threads, ["disk"]):
                 in_parallel(Host.kill, hosts)
         finally:
             self.set_cut_links(self.cut_links - links)
