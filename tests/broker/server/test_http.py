@@ -192,6 +192,7 @@ async def test_an_unknown_path_gets_404_with_the_known_paths() -> None:
         answer = await exchange(server, closing("/nothing"))
         assert answer.startswith(b"HTTP/1.1 404 ")
         assert b"/metrics" in answer
+        assert b"http.public.names" in answer
 
 
 async def test_an_unsupported_method_gets_405_with_an_allow_header() -> None:

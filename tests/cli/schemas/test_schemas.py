@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shlex
 import ssl
 from base64 import b64encode
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 from support.clients.schema_samples import ORDER, TEXTS, Confluent
 from support.external.planned_registry import planned_registry
+from support.processes.broker_process import free_address
 
 from walrusmq.certificates import make_certificates
 from walrusmq.cli import main
@@ -147,6 +149,14 @@ def test_a_record_that_merely_begins_with_byte_0_is_printed_as_it_is(run, walrus
     assert run("consume o --raw -n 1")[1:] == ("\0\0\0\0\1\2\n", "")
 
 
+def test_a_missing_registry_at_the_usual_url_names_the_option(monkeypatch, capsys):
+    monkeypatch.delenv("SCHEMA_REGISTRY_URL", raising=False)
+    monkeypatch.setattr("walrusmq.cli.schemas.command.USUAL_URL", f"http://{free_address()}")
+
+    assert main(["schemas", "list"]) == 1
+    assert re.search("is unavailable: .* add --schema-registry URL", capsys.readouterr().err)
+
+
 def test_without_a_registry_nothing_changes_and_no_variable_is_read(run, walrus, monkeypatch):
     with Broker() as plain, planned_registry() as other:
         plain.send("o", b"\0\0\0\0\1\2")
@@ -199,7 +209,7 @@ def test_a_named_registry_gets_its_own_tls_and_login(run, tmp_path):
     tls = shlex.join(f"--registry-tls-{name}={path}" for name, path in files.items())
     with planned_registry(context) as other:
         other.answers, command = [(200, ["s"])] * 2, f"schemas list --schema-registry {other.url}"
-        assert "isn't trusted" in run(command)[2]
+        assert re.search("isn't trusted .* --registry-tls-ca FILE", run(command)[2])
         assert run(f"{command} {tls} --registry-user ada --registry-password-file secret")[:2] == (0, "s\n")
         assert run(f"{command} {tls} --registry-token-file secret")[:2] == (0, "s\n")
     logins = [f"Basic {b64encode(b'ada:open-sesame').decode()}", "Bearer open-sesame"]

@@ -192,7 +192,10 @@ async def needed_registry(bootstrap: Servers) -> SchemaRegistry:
     """The registry that is named, or else the cluster's own. Raises Failed and RegistryError."""
     registry = await own_registry(bootstrap) if (url := named_url()) is None else named_registry(url)
     if registry is None:
-        raise Failed("the brokers name no schema registry: add --schema-registry URL, or serve with --schema-registry")
+        raise Failed(
+            "the brokers name no schema registry: add --schema-registry URL, or serve with --schema-registry. "
+            "With ACLs, only a user with describe-configs on the cluster is told of it"
+        )
     return registry
 
 

@@ -45,8 +45,9 @@ except in text. `--rename-column 'Unit Price=unit_price'` or `--columns id,unit_
 schema. A JSON Schema's `date` and `date-time` cells are converted only with --date-format or --time-zone.
 
 An option wins over what the file seems to say. If the two disagree, a warning names the remedy before anything is sent,
-and a command that you have typed asks whether to go on. For example, --columns replaces the first line, which may be
-a row. So give --header-line 0 for a file without a header, and --header-line 1 to confirm that it has one.
+and a command that you have typed asks whether to go on. Without an answer, it goes on after 30 seconds. For example,
+--columns replaces the first line, which may be a row. So give --header-line 0 for a file without a header, and
+--header-line 1 to confirm that it has one.
 
 --dry-run shows how the input is read: its first five records, and their number. It contacts the cluster only to fetch
 a --schema, so it doesn't check the topic's own limits.

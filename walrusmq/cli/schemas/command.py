@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -45,7 +46,23 @@ def _subject_of(file: Path) -> str:
 
 
 def _options(function: Command) -> Command:
-    return json_option(registry_options(f"SCHEMA_REGISTRY_URL, or {USUAL_URL}")(function))
+    """Add the registry's options, and name them if it can't be reached."""
+
+    @functools.wraps(function)
+    async def with_remedy(**arguments: Any) -> Any:
+        from walrusmq.client.registry.http import UNTRUSTED
+        from walrusmq.client.registry.registry import RegistryUnavailable
+
+        try:
+            return await function(**arguments)
+        except RegistryUnavailable as error:
+            if named_url() is None:
+                raise Failed(f"{error}. To use another, add --schema-registry URL") from None
+            if UNTRUSTED in str(error):
+                raise Failed(f"{error}. Name its CA with --registry-tls-ca FILE") from None
+            raise
+
+    return json_option(registry_options(f"SCHEMA_REGISTRY_URL, or {USUAL_URL}")(with_remedy))
 
 
 def _file_options(function: Command) -> Command:

@@ -28,6 +28,7 @@ MAX_MESSAGE_CHARACTERS = 4_000
 """How much of a registry's own message an error repeats."""
 CONNECT_TIMEOUT_S = 4.0
 """How long a silent IP address may hold up the next one of the same name."""
+UNTRUSTED = "its certificate isn't trusted"
 UNAUTHORIZED = 401
 NOT_FOUND = 404
 SERVER_ERROR = 500
@@ -251,7 +252,7 @@ def _why(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return "it didn't answer in time"
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate isn't trusted ({error.verify_message})"
+        return f"{UNTRUSTED} ({error.verify_message})"
     if isinstance(error, ssl.SSLError):
         return f"TLS failed ({error.reason}): check whether the URL should begin with http://"
     if isinstance(error, HTTPException):
