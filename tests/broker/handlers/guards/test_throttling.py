@@ -14,6 +14,7 @@ from support.waiting import until
 from walrusmq import Admin
 from walrusmq.broker.handlers import fetch as fetch_handler
 from walrusmq.broker.handlers import produce as produce_handler
+from walrusmq.broker.handlers.guards.throttling import MAX_THROTTLE_MS
 from walrusmq.broker.node import Node
 from walrusmq.client.access import DEFAULT, Quota
 from walrusmq.client.errors import BrokerError
@@ -113,4 +114,48 @@ async def test_a_fetch_does_not_wait_for_more_than_its_quota_lets_it_have(node: 
         answering = asyncio.create_task(wire.ask(request, 12))
         await until(lambda: answering.done() or node.services.fetches.waiting)
         assert not node.services.fetches.waiting
-        assert len((await answering).responses[0].partitions[0].records) == len(BATCH)
+
+        response = await answering
+        assert len(response.responses[0].partitions[0].records) == len(BATCH)
+        assert response.throttle_time_ms == pytest.approx(len(BATCH) - 1000, abs=1)
+
+
+async def test_only_a_producer_without_a_quota_has_a_fast_path(node: Node) -> None:
+    await limit(node, {"producer_byte_rate": 1 << 30}, client_id="limited")
+    for client_id in ("limited", "free"):
+        earlier = set(node.listener.connections)
+        async with await Wire.to(node) as wire:
+            wire.client_id = client_id
+            for _ in range(2):
+                assert (await wire.ask(produce("t", BATCH), 9)).throttle_time_ms == 0
+
+            (connection,) = set(node.listener.connections) - earlier
+            assert (connection.fast_path is not None) == (client_id == "free")
+            assert not connection.activity.was_throttled
+
+
+async def test_a_consumer_that_reconnects_to_evade_its_pause_gets_a_single_batch(node: Node) -> None:
+    small = batch_of(b"x")
+    await limit(node, {"consumer_byte_rate": 3 * len(small)}, user=DEFAULT)
+    async with await Wire.to(node) as wire:
+        for batch in (BATCH, *[small] * 5):
+            await wire.ask(produce("t", batch), 9)
+
+    async def fetched_bytes(offset: int) -> int:
+        async with await Wire.to(node) as wire:
+            return len((await wire.ask(fetch("t", offset), 12)).responses[0].partitions[0].records)
+
+    assert await fetched_bytes(1) == 3 * len(small)
+    assert await fetched_bytes(0) == len(BATCH)
+    assert await fetched_bytes(1) == len(small)
+
+
+async def test_pauses_are_capped_added_up_and_noted_for_their_connections(node: Node) -> None:
+    await limit(node, {"producer_byte_rate": 1}, user=DEFAULT)
+    async with await Wire.to(node) as first, await Wire.to(node) as second:
+        request = produce("t", bytes(MAX_THROTTLE_MS // 1000 + 100))  # refused bytes count too
+        for wire in (first, second):
+            assert (await wire.ask(request, 9)).throttle_time_ms == pytest.approx(MAX_THROTTLE_MS, abs=60_000)
+
+        assert node.metrics.throttled_seconds["producer_byte_rate",] == pytest.approx(2 * MAX_THROTTLE_MS / 1000)
+        assert sum(each.activity.was_throttled for each in node.listener.connections) == 2
