@@ -122,7 +122,7 @@ def test_a_line_with_a_stray_quote_can_be_skipped_and_half_a_row_gets_a_warning(
 @pytest.mark.parametrize(
     ("text", "options", "note"),
     [
-        ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "line 1 ('Ann', ...) is the header"),
+        ("Ann,unknown\nBo,1\n", {"columns": ("a", "b")}, "Line 1 ('Ann', ...) is the header"),
         ("b,a\n1,2\n", {"columns": ("a", "b"), "header_line": 1}, "line 1 has it as column 2"),
         ("win,spam\nhi,ham\n", {"columns": ("text", "spam")}, "line 1 ('win', ...) is the header"),
         ("Who,Tier,\nAnn,gold,\nBo,tin,\n", {"columns": ("a", "b")}, "line 1 ('Who', ...) is the header"),
@@ -146,6 +146,7 @@ def test_lines_that_may_be_rows_are_left_out_with_a_note(text, options, note):
     [
         ("ID,Name\nx,Ann\n", {"columns": ("id", "name")}),
         ("ID,Full Name\n1,Ann\n", {"columns": ("id", "name")}),
+        ("ID,Full Name\nx,Ann\n", {"columns": ("id", "name")}),
         ("Orders,\nid,name\nx,Ann\n", {"header_line": 2}),
         ("name\nLee, Ann\nRay, Bo\n", {"delimiter": ";"}),
         ("a,b\nGruß“,é\n".encode("cp1252"), {"encoding": "cp1252"}),

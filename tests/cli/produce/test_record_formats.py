@@ -592,7 +592,9 @@ def test_a_made_up_name_is_reported_only_if_the_user_keeps_it():
     [
         (b"name\nAnn\n", {"delimiter": ",", "header_line": 1}, 1),
         (b"Ann\n", {"delimiter": ",", "header_line": 0}, 1),
-        (b"second;celsius\n1;21\n", {}, 1),
+        (b"second;celsius\n1;21\n2;22\n3;21\n", {}, 3),
+        (b"Station,Rome\nHeight,21\n", {}, 0),
+        (b"Report,Sales,\nYear,2024,\nMonth,5,\nDay,6,\n", {}, 0),
         (b"who,tier\nAnn,gold\nBo,tin\nKai,tin\n", {}, 3),
         (b"second,heat\ns,C\n", {}, 0),
         (b"Readings\nof today\n", {}, 0),

@@ -62,17 +62,29 @@ def check_moved_names(line: int, names: Sequence[str], given: Sequence[str], not
 def check_replaced_header(
     line: int, names: Sequence[str], given: Sequence[str], sample: Sample, note: Note, *, is_guessed: bool
 ) -> None:
-    """``--columns`` discards the header. That needs no word if it has their names, or some of them above numbers."""
+    """``--columns`` discards the header. That needs no word if it has their names, or some of them above numbers.
+
+    Other words above numbers are hardly a row, so they get no warning.
+    """
     shared = {*_letters(names)} & {*_letters(given)}
-    if len(shared) == len(given) or (shared and sample.count_numbered(line)):
+    is_above_numbers = bool(sample.count_numbered(line))
+    has_all_names = len(shared) == len(given) or all(map(_has_name, names, given))
+    if shared and (has_all_names or is_above_numbers):
         return
 
     finding = f"{line} ({shown(names[0])}, ...) is the header, and isn't sent"
-    if is_guessed:
+    if is_guessed and not is_above_numbers:
         advice = f"add --header-line 0 to send it, or --header-line {line} to leave it out"
         note(warning(f"--columns assumes that line {finding}: {advice}"))
-    elif any(map(is_data, names)):
+    elif is_guessed or any(map(is_data, names)):
         note(f"Line {finding}. --header-line 0 sends it.")
+
+
+def _has_name(cell: str, name: str) -> bool:
+    """Whether a cell is this name, perhaps after one more word, as ``Full Name`` is for ``name``."""
+    _, _, rest = cell.partition(" ")
+    wanted, *forms = _letters([name, cell, rest])
+    return wanted in forms
 
 
 def check_first_row(line: int, cells: Sequence[str], given: Sequence[str], note: Note) -> None:

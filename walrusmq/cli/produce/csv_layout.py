@@ -154,10 +154,10 @@ class Sample:
         return len(kinds) == self.shape[1] and Kind.EMPTY not in kinds and Kind.NUMBER not in kinds
 
     def is_plain_table(self) -> bool:
-        """Whether a few rows already show the layout: all are alike, and they are several, or names above numbers."""
-        if not self._rows or self.shape[0] < len(self._rows):
+        """Whether a few rows already show the layout. A preamble is mostly shorter, or padded with empty cells."""
+        if len(self._rows) < ENOUGH_ROWS or self.shape[0] < len(self._rows):
             return False
-        return len(self._rows) >= ENOUGH_ROWS or bool(self.count_numbered(min(self._rows)))
+        return Kind.EMPTY not in self._rows[min(self._rows)]
 
     def count_numbered(self, line: int) -> int:
         """The length of the longest column of numbers that this row gives a name to. 0 if it has a number itself."""
