@@ -227,6 +227,17 @@ def test_regular_bursts_get_a_verdict_and_never_a_wrong_one(period_s):
             assert headings.count(real) >= 0.9 * len(headings)
 
 
+@pytest.mark.parametrize(("before", "after", "read_per_s"), [(100, 200, 150), (100, 170, 140), (100, 0, 50)])
+def test_a_change_of_an_even_pace_is_not_taken_for_a_rhythm(before, after, read_per_s):
+    def written_until(time_s):
+        return before * min(time_s, 1000) + after * max(time_s - 1000, 0)
+
+    outdated = heading_of(written_until, 1000, read_per_s)
+
+    assert outdated is not None
+    assert outdated not in [heading_of(written_until, now_s, read_per_s) for now_s in range(1010, 1120)]
+
+
 @pytest.mark.parametrize(("before", "after", "outdated"), [(100, 0, "falling_behind"), (5, 100, "catching_up")])
 def test_fifteen_seconds_after_a_change_of_pace_the_old_verdict_is_gone(before, after, outdated):
     def written_until(time_s):

@@ -78,17 +78,25 @@ def find_trend(records: int, read_per_s: float, written_per_s: Sequence[float]) 
 
 
 def _find_rhythm(written_per_s: Sequence[float]) -> int:
-    """The index of the shortest span in which about as many records arrive again and again, or else 0.
+    """The index of the shortest span in which about as many records arrive in bursts again and again, or else 0.
 
-    Shorter spans say nothing, since they may lie between two bursts.
+    Shorter spans say nothing, since they may lie between two bursts. But if the oldest arrivals were even, it is the
+    short spans that show a change of pace.
     """
     counts = {span_s: span_s * per_s for span_s, per_s in zip(SPANS_S, written_per_s, strict=True)}
     for index, span_s in enumerate(SPANS_S):
-        totals = [0.0, *(counts[end_s] for end_s in range(span_s, SPANS_S.stop, span_s))]
-        repeats = [later - earlier for earlier, later in pairwise(totals)]
-        if len(repeats) > 1 and _are_even(repeats):
-            return index
+        ends_s = range(span_s, SPANS_S.stop, span_s)
+        repeats = _differences([0.0, *(counts[end_s] for end_s in ends_s)])
+        if len(repeats) < 2 or not _are_even(repeats):
+            continue
+
+        oldest = _differences([counts[end_s] for end_s in range(ends_s[-2], ends_s[-1] + 1, SPANS_S.step)])
+        return 0 if _are_even(oldest) else index
     return 0
+
+
+def _differences(totals: Sequence[float]) -> list[float]:
+    return [later - earlier for earlier, later in pairwise(totals)]
 
 
 def _are_even(arrivals: Sequence[float]) -> bool:
