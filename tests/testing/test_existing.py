@@ -91,6 +91,16 @@ def test_among_other_users_only_new_names_that_the_test_has_given_are_deleted(wa
 
 
 @pytest.mark.medium
+def test_a_reset_says_what_it_leaves(walrus: Broker, caplog, monkeypatch) -> None:
+    monkeypatch.setattr("walrusmq.testing.existing.SPARED", set())
+    with ExistingBroker(walrus.bootstrap_servers, has_other_users=True) as existing:
+        walrus.send("payroll", b"42")
+        existing.reset()
+
+    assert "reset() has left the topic 'payroll', which may be somebody else's: see --walrus-broker" in caplog.text
+    assert len(walrus.records("payroll")) == 1
+
+
 def test_a_reset_does_not_end_a_consumer_of_the_new_protocol(walrus: Broker) -> None:
     walrus.send("orders", b"42")
     with ExistingBroker(walrus.bootstrap_servers) as existing:

@@ -14,7 +14,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.nodes.broker_thread import BrokerThread
-from walrusmq.testing.spared import SPARED
+from walrusmq.testing.spared import OPTION, SPARED
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
 from walrusmq.testing.values import Schema, encode_for_send
 from walrusmq.testing.wire import OverTheWire
@@ -75,8 +75,12 @@ class ExistingBroker(OverTheWire):
             self._thread = None
 
     def reset(self) -> None:
-        """Delete the test's topics and groups."""
+        """Delete the test's topics and groups. Logs those that stay because they may be somebody else's."""
+        earlier = set(SPARED)
         self._ask(partial(self._clean_up, delete_group=_reset_group))
+
+        for kind, name in sorted(SPARED - earlier):
+            logger.warning("reset() has left the %s %r, which may be somebody else's: see %s", kind, name, OPTION)
 
     def create_topic(self, name: str, **arguments: Any) -> None:
         """Create a topic, which can be used at once. Raises BrokerError."""

@@ -10,11 +10,11 @@ from walrusmq.testing.strict.notes import MAX_SHOWN, quoted
 
 ATTRIBUTE = "walrus_spared"
 """xdist sends a report's attributes along."""
+OPTION = "--walrus-broker-is-mine"
 WHY = (
     "These appeared during the tests, and may be somebody else's: the broker had topics when the run began, and no "
     "test gave these names to a method of the fixture.\n"
-    "If nobody else uses this broker, add --walrus-broker-is-mine. The fixture then deletes all that appears during a "
-    "test."
+    f"If nobody else uses this broker, add {OPTION}. The fixture then deletes all that appears during a test."
 )
 
 SPARED: set[tuple[str, str]] = set()
