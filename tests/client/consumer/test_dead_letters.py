@@ -10,7 +10,7 @@ from support.waiting import until
 
 from walrusmq.client import Admin, Consumer, Producer, Record
 from walrusmq.client.consumer import dead_letters
-from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, DeadLetters
+from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, QUICK_ROUNDS, DeadLetters
 
 HOUR_MS = 3_600_000
 
@@ -79,8 +79,10 @@ async def test_a_retention_that_the_broker_doesnt_name_counts_as_a_day(address, 
     ],
 )
 async def test_a_consumer_that_reads_its_own_dead_letters_doesnt_loop(
-    address, caplog, topics, pattern, failures, letters
+    address, caplog, monkeypatch, topics, pattern, failures, letters
 ):
+    monkeypatch.setattr("walrusmq.client.consumer.retries.LAST_RETRY_S", 0.001)
+    monkeypatch.setattr("walrusmq.client.consumer.retries.FIRST_RETRY_S", 0.001)
     attempts = []
 
     async def handle(record):
@@ -98,5 +100,6 @@ async def test_a_consumer_that_reads_its_own_dead_letters_doesnt_loop(
         consumer.stop_processing()
         await work
 
-    assert attempts == ["orders.eu"] + ["orders.dlq"] * letters
+    extra_retries = sum(range(letters - QUICK_ROUNDS + 1))
+    assert attempts == ["orders.eu"] + ["orders.dlq"] * (letters + extra_retries)
     assert len(await read_records(address, "orders.dlq")) == letters

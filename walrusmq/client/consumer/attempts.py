@@ -76,7 +76,7 @@ class Attempts:
 
     def is_last_next(self, item: Item) -> bool:
         """Whether one more failure makes a dead letter of the item."""
-        return self.dead_letters is not None and item.failures >= self.retries
+        return self.dead_letters is not None and item.failures >= self.retries + item.extra_retries
 
     async def make(self, item: Item, call: ProcessCall) -> Outcome:
         """Call the handler once. Raises a final error."""
@@ -108,8 +108,11 @@ class Attempts:
             self.is_outage_by_cause = is_only_caused_by(error, self.outage_errors)
             return Outcome.OUTAGE
 
+        if self.dead_letters is not None:
+            item.extra_retries = self.dead_letters.extra_retries(item.record)
+
         item.failures += 1
-        may_retry = item.failures <= self.retries
+        may_retry = item.failures <= self.retries + item.extra_retries
         if not may_retry and self.dead_letters is None:
             if isinstance(error, asyncio.CancelledError):  # raising that would end the caller's task in silence
                 raise RuntimeError(f"the handler of {item} has awaited something that was cancelled") from error

@@ -20,6 +20,8 @@ ASSUMED_RETENTION_MS = 86_400_000
 LOOKUP_S = 300.0
 MAX_ROUNDS = 20
 """How often one record is sent to a retry topic: a dead-letter topic that the consumer itself has named."""
+QUICK_ROUNDS = 10
+"""Each later round has one retry more than the last. Their pauses keep a short outage from using up all rounds."""
 ORIGIN = "dead-letter-topic"
 
 log = logging.getLogger("walrusmq.client")
@@ -43,8 +45,14 @@ class DeadLetters:
         if self._is_matched:
             return "it is the dead-letter topic, which the consumer's pattern matches too"
 
-        rounds = sum(name == ORIGIN for name, _ in record.headers)
+        rounds = _count_rounds(record)
         return f"it has been sent there {rounds} times" if rounds >= MAX_ROUNDS else ""
+
+    def extra_retries(self, record: Record) -> int:
+        """How many more retries than usual a record gets, because it has often failed in the retry topic."""
+        if record.topic != self.topic or self._is_matched:
+            return 0
+        return max(0, min(_count_rounds(record), MAX_ROUNDS) - QUICK_ROUNDS)
 
     async def send(self, record: Record, error: str) -> None:
         """Raises a ClientError."""
@@ -85,3 +93,7 @@ class DeadLetters:
 
         if config is not None and config.value is not None:
             self._retention_ms = int(config.value) if int(config.value) >= 0 else math.inf
+
+
+def _count_rounds(record: Record) -> int:
+    return sum(name == ORIGIN for name, _ in record.headers)
