@@ -63,7 +63,7 @@ MAX_BODY_LINES = 1 << 16
 MAX_BODY_LINE_BYTES = 1 << 10
 
 # Neighbouring parts of a pattern never match the same byte, so the time is linear.
-_PROXY_ADVICE = "If a proxy adds a path to these, list it as HOST/PATH in the setting http.public.names."
+_PROXY_ADVICE = "if a proxy adds a path, list it as HOST/PATH in the setting http.public.names"
 _TOKEN = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+"
 _EMPTY_LINES = re.compile(rb"(?:\r\n)*")
 _REQUEST_LINE = re.compile(rb"(%s) ([!\"$-~]+) HTTP/([0-9])\.([0-9])" % _TOKEN)
@@ -583,7 +583,7 @@ class HttpServer:
         page = self._pages.get(request.path, self._api)
         if page is None:
             listing = "\n".join(sorted(self._pages))
-            return HttpResponse(404, f"no such page; there are:\n{listing}\n{_PROXY_ADVICE}\n".encode())
+            return HttpResponse(404, f"no such page ({_PROXY_ADVICE}); there are:\n{listing}\n".encode())
         if page is not self._api and request.method not in _METHODS:
             return HttpResponse(405, b"GET and HEAD only\n", headers={"Allow": ", ".join(_METHODS)})
 

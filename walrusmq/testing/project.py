@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 from weakref import WeakSet
 
 from walrusmq.testing.strict.delays import Choice, Delay, chosen_delays, in_order
 
-if TYPE_CHECKING:
-    from walrusmq.testing.controls import Controls
+
+class FollowsMarks(Protocol):
+    """A broker or a cluster."""
+
+    def _follow_mark(self) -> None: ...
 
 
 @dataclass(slots=True)
@@ -21,7 +24,7 @@ class Project:
     """What the present test's mark says. It wins over `choice`, also in brokers that are already running."""
     settings: dict[str, str] = field(default_factory=dict)
     """By their dotted names."""
-    brokers: WeakSet[Controls] = field(default_factory=WeakSet)
+    brokers: WeakSet[FollowsMarks] = field(default_factory=WeakSet)
     """The brokers and clusters that have been started."""
 
     def arguments(self, own: Choice) -> dict[str, Any]:
