@@ -74,6 +74,12 @@ class Controls(Waits):
                 self._remote.choose_delays(in_order(delays))
             self._set_delays(delays)
 
+    def _wait_for_notes(self) -> None:
+        """Wait until all that a running strict broker has noted so far has arrived."""
+        if self._is_strict and self._is_running:
+            with suppress(TimeoutError):  # the log reports a child that is stuck
+                self._handle.wait_for_log()
+
     def _set_delays(self, delays: frozenset[Delay]) -> None:
         self._delays = delays
         self._is_strict = bool(delays)

@@ -9,10 +9,11 @@ from weakref import WeakSet
 from walrusmq.testing.strict.delays import Choice, Delay, chosen_delays, in_order
 
 
-class FollowsMarks(Protocol):
+class StartedBroker(Protocol):
     """A broker or a cluster."""
 
     def _follow_mark(self) -> None: ...
+    def _wait_for_notes(self) -> None: ...
 
 
 @dataclass(slots=True)
@@ -24,7 +25,7 @@ class Project:
     """What the present test's mark says. It wins over `choice`, also in brokers that are already running."""
     settings: dict[str, str] = field(default_factory=dict)
     """By their dotted names."""
-    brokers: WeakSet[FollowsMarks] = field(default_factory=WeakSet)
+    brokers: WeakSet[StartedBroker] = field(default_factory=WeakSet)
     """The brokers and clusters that have been started."""
 
     def arguments(self, own: Choice) -> dict[str, Any]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -100,9 +99,7 @@ class WorkersNotes:
 def _wait_for_notes() -> None:
     """A note may arrive later than the response that has failed the test."""
     for broker in list(PROJECT.brokers):
-        if broker._is_strict and broker._is_running:
-            with suppress(TimeoutError):  # the log reports a child that is stuck
-                broker._handle.wait_for_log()
+        broker._wait_for_notes()
 
 
 def _add_section(report: pytest.TestReport, effects: Sequence[Note], heading: str) -> None:
