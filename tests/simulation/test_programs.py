@@ -52,7 +52,7 @@ MISTAKES = {
         Edit("client.consumer.positions:Position.keep_unfinished", "finished is None", "True"),
     ),
     "a lane is a stack": (rules.IN_ORDER, 9, Edit(f"{WINDOW}._advance", "popleft", "pop")),
-    "a retry never comes": (rules.ALL_HANDLED, 15, Edit(f"{DISPATCHER}._retry", "not job.is_stale", "False")),
+    "a retry never comes": (rules.ALL_HANDLED, 15, Edit(f"{DISPATCHER}._retry", "not item.is_stale", "False")),
 }
 """Each mistake's rule, and a seed that has caught it. Any change to the clients may shift that."""
 
