@@ -49,7 +49,7 @@ def test_a_signal_is_answered_with_what_was_sent(broker: Broker, stop: signal.Si
 def test_the_rows_of_a_slow_table_are_sent_as_they_come(broker: Broker) -> None:
     broker.create_topic("readings")
     with producing(broker, "readings", "--format", "csv") as process:
-        for count, lines in enumerate((b"second,celsius\n1,21\n", b"2,22\n"), 1):
+        for count, lines in enumerate((b"second,celsius\n1,21\n2,22\n3,21\n", b"4,22\n"), 3):
             process.stdin.write(lines)
             broker.wait_for(lambda count=count: len(broker.records("readings")) == count, timeout=PROCESS_PATIENCE_S)
 
