@@ -60,6 +60,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="with --walrus-bootstrap, delete every topic and group that appears during a test, whoever has created it",
     )
+
     for name, (value, meaning) in OPTIONS.items():
         flag = f"--{name.replace('_', '-')}"
         if value is None:
@@ -68,6 +69,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         else:
             group.addoption(flag, help=meaning, metavar=value)
             parser.addini(name, meaning)
+
     parser.addini("walrus_settings", "NAME=VALUE lines for the broker of --walrus-port and walrus_session", "linelist")
     parser.addini("walrus_defaults", "NAME=VALUE lines with settings for all test brokers", "linelist")
     parser.addini("walrus_strict_except", "the names of the delays that strict test brokers leave out", "linelist")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from typing import NoReturn
 
 from walrusmq.cli.produce import csv_conflicts
@@ -176,11 +175,12 @@ class CsvReader:
         if self._delimiter and self._header_line is not None:
             return True
 
-        with suppress(UnreadableText):  # later rows may show which delimiter it is
-            return Sample(
-                sample, self._delimiter or find_delimiter(sample, self._quoting), self._quoting
-            ).is_plain_table()
-        return False
+        try:
+            delimiter = self._delimiter or find_delimiter(sample, self._quoting)
+        except UnreadableText:  # later rows may show which delimiter it is
+            return False
+
+        return Sample(sample, delimiter, self._quoting).is_plain_table()
 
     def finish(self) -> Iterator[list[str]]:
         """Yield the remaining rows. Raises UnreadableText."""
