@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import shutil
 import socket
 import ssl
+import subprocess
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -53,6 +55,18 @@ async def server(*answers: bytes, closes: bool = True, dies: bool = False) -> As
         yield "{}:{}".format(*listening.sockets[0].getsockname())
 
 
+@pytest.fixture
+def identity(tmp_path: Path) -> tuple[Path, Path]:
+    """A self-signed certificate for localhost, and its key."""
+    if not shutil.which("openssl"):
+        pytest.skip("openssl makes the certificate")
+
+    certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
+    words = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
+    subprocess.run(["openssl", *words.split(), "-keyout", key, "-out", certificate], check=True)
+    return certificate, key
+
+
 async def refusal(address: str) -> ConnectError:
     """The error that all three clients raise when they connect."""
     errors = []
@@ -86,13 +100,9 @@ async def test_an_ipv6_address_is_shown_with_brackets() -> None:
     assert (await refusal(address)).address == address
 
 
-@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl makes the certificate")
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-async def test_each_tls_mistake_gets_its_own_advice(tmp_path: Path, version: ssl.TLSVersion) -> None:
-    certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
-    words = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
-    making = await asyncio.create_subprocess_exec("openssl", *words.split(), "-keyout", key, "-out", certificate)
-    assert await making.wait() == 0
+async def test_each_tls_mistake_gets_its_own_advice(identity: tuple[Path, Path], version: ssl.TLSVersion) -> None:
+    certificate, key = identity
     strict = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=certificate)
     strict.load_cert_chain(certificate, key)
     strict.verify_mode, strict.maximum_version = ssl.CERT_REQUIRED, version
@@ -105,6 +115,48 @@ async def test_each_tls_mistake_gets_its_own_advice(tmp_path: Path, version: ssl
         ):
             with pytest.raises(ConnectError, match=advice):
                 await Admin(f"{host}:{listening.sockets[0].getsockname()[1]}", ssl_context=context).start()
+
+
+async def test_a_tls_connection_ends_without_a_traceback_whoever_closes_it_and_how_often(
+    identity: tuple[Path, Path],
+) -> None:
+    """In Python 3.11.2, asyncio's TLS transport can't be aborted after a second close."""
+    serving = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    serving.load_cert_chain(*identity)
+    trusting = ssl.create_default_context(cafile=identity[0])
+    accepted: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+
+    async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.read(1 << 16)
+        writer.write(api_versions())
+        accepted.put_nowait(writer)
+
+    class Watched(Connection):
+        has_ended = False
+
+        def connection_lost(self, exc: Exception | None) -> None:
+            self.has_ended = True
+            super().connection_lost(exc)
+
+    async with await asyncio.start_server(greet, "127.0.0.1", 0, ssl=serving) as listening:
+        port = listening.sockets[0].getsockname()[1]
+
+        for steps in itertools.product(("close", "fail", "hang up"), repeat=3):
+            connection = await Watched.open("localhost", port, client_id="", timeout_s=PATIENCE_S, ssl_context=trusting)
+            broker_side = await accepted.get()
+
+            for step in steps:
+                if step == "close":
+                    connection.close()
+                elif step == "fail":
+                    connection.close(ConnectError(ConnectError.TIMEOUT, connection.address, "no answer"))
+                else:
+                    broker_side.transport.abort()
+                    await until(lambda connection=connection: connection.has_ended)
+
+            await until(lambda connection=connection: connection.has_ended)
+            assert connection.lost is not None
+            broker_side.transport.abort()
 
 
 async def test_a_port_where_nothing_listens() -> None:

@@ -415,10 +415,10 @@ class Connection(asyncio.BufferedProtocol):
         if self.lost is None:
             self.lost = why or ConnectError(ConnectError.LOST, self.address, "the connection was closed")
         if self._transport is not None:
-            if why is None and not self._is_congested:
-                self._transport.close()
-            else:
+            if why is not None or self._is_congested:
                 self._transport.abort()
+            elif not self._transport.is_closing():  # in Python 3.11.2, a second close of TLS breaks `abort`
+                self._transport.close()
 
         for timer in (self._watch, self._pause, self._renewing):
             if timer is not None:
