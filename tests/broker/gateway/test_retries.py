@@ -206,6 +206,23 @@ async def test_a_lost_commit_is_repeated_at_a_new_coordinator(nodes, wire, topic
     assert asked == [coordinator, leading(nodes, OFFSETS_TOPIC).node_id]
 
 
+async def test_a_lost_commit_waits_for_its_coordinators_successor(nodes, wire, topic, coordinator, monkeypatch):
+    elect_successor = move(nodes, OFFSETS_TOPIC)
+
+    async def begin_failover():
+        monkeypatch.setattr(nodes[0].services.failovers, "wait_for", end_failover)
+        return LOST
+
+    async def end_failover(_):
+        if leading(nodes, OFFSETS_TOPIC).node_id == coordinator:
+            await elect_successor()
+
+    asked = disturb(monkeypatch, begin_failover)
+
+    assert await commit(wire, topic) in ("NONE", "COORDINATOR_LOAD_IN_PROGRESS")
+    assert asked == [coordinator, leading(nodes, OFFSETS_TOPIC).node_id]
+
+
 async def test_a_lost_commit_is_not_repeated_at_the_same_coordinator(wire, topic, coordinator, monkeypatch):
     asked = disturb(monkeypatch, loss())
 

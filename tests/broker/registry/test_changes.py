@@ -1,5 +1,6 @@
 """What registering, importing, deleting and changing a mode do to a subject's versions."""
 
+import json
 import uuid
 
 import pytest
@@ -143,6 +144,16 @@ def test_a_deleted_schema_that_is_registered_again_keeps_its_id_and_replaces_onl
     assert rest.register("s", avro()) == schema_id
     assert rest.get(f"{VERSIONS}?deleted=true") == [2]
     assert rest.get("/subjects/t/versions?deleted=true") == [1]
+
+
+def test_a_deleted_version_that_is_referred_to_stays_when_its_schema_is_registered_again(rest):
+    rest.register("port", avro(name="Port"))
+    rest.register("user", USER)
+    rest.ok("DELETE", "/subjects/user")
+    rest.ok("DELETE", "/subjects/port")
+
+    rest.register("port", avro(name="Port"))
+    assert rest.get("/subjects/port/versions?deleted=true") == [1, 2]
 
 
 def test_an_import_without_a_version_takes_its_own_or_the_next(rest):
@@ -298,3 +309,16 @@ def test_entering_import_removes_the_deleted_versions_that_no_outsider_needs(res
 
     rest.ok("PUT", "/mode/:.c:", IMPORT)
     assert rest.get("/subjects?deleted=true") == [":.c:needed", "one", "two"]
+
+
+def test_entering_import_keeps_the_deleted_versions_that_an_outsider_needs_indirectly(rest):
+    harbor = {"type": "record", "name": "Harbor", "fields": [{"name": "port", "type": "Port"}]}
+    to_harbor = {"name": "Harbor", "subject": ":.c:harbor", "version": 1}
+    rest.register(":.c:port", avro(name="Port"))
+    rest.register(":.c:harbor", {**USER, "schema": json.dumps(harbor)})
+    rest.register("outsider", {"schema": '["null", "Harbor"]', "references": [to_harbor]})
+    for subject in ("outsider", ":.c:harbor", ":.c:port"):
+        rest.ok("DELETE", f"/subjects/{subject}")
+
+    rest.ok("PUT", "/mode/:.c:", IMPORT)
+    assert rest.get("/subjects?deleted=true") == [":.c:harbor", ":.c:port", "outsider"]

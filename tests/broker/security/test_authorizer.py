@@ -172,3 +172,14 @@ def test_a_rule_for_a_range_of_hosts_gives_no_way_to_copies_in_dead_letters() ->
     assert who_gains() == "User:a"
     world.change(added=[Acl.allow("a", READ, topic="source")])
     assert who_gains() is None
+
+
+def test_users_whom_no_rule_names_get_no_way_to_copies_in_dead_letters() -> None:
+    def who_gains() -> str | None:
+        return run_to_end(would_gain_copies(world.authorizer, world.image.acls, "g", "source", "dead"))
+
+    world = World(Acl.allow("a", READ, topic="source"), allows_without_acl=True)
+    assert who_gains() == "User:"
+
+    world.change(added=[Acl.allow("a", READ, topic="dead")])
+    assert who_gains() is None

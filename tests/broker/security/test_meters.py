@@ -35,6 +35,18 @@ def test_clients_share_a_quota_only_if_it_ignores_where_they_differ(user: str | 
     assert (find_quota(quotas, RATE, "u", "other") == own) == (client_id is None)
 
 
+def test_producing_uses_up_none_of_an_equal_quota_for_fetching() -> None:
+    quotas: Quotas = {Entity("u", None): {RATE: 1000.0, CONSUMER_BYTE_RATE: 1000.0}}
+    producing = find_quota(quotas, RATE, "u", "c")
+    fetching = find_quota(quotas, CONSUMER_BYTE_RATE, "u", "c")
+    assert producing is not None
+    assert fetching is not None
+
+    measured = Meters()
+    assert measured.charge(producing, 5000, 0) == 4
+    assert measured.charge(fetching, 1000, 0) == 0
+
+
 def test_a_client_that_obeys_its_pauses_gets_its_quota_and_one_second_more() -> None:
     measured, quota, now_s = Meters(), Quota(1000, 1), 50.0
     for _ in range(100):

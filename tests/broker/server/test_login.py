@@ -255,6 +255,18 @@ async def test_a_session_expires_even_on_the_fast_path_and_can_be_renewed_by_the
             await until(lambda: not node.listener.connections)
 
 
+async def test_an_expired_session_can_be_renewed_any_number_of_times(tmp_path):
+    async with node_with_logins(tmp_path, connections_max_reauth_ms=3_600_000) as node, await Wire.to(node) as wire:
+        await log_in(wire)
+        (connection,) = node.listener.connections
+
+        for _ in range(MAX_REQUESTS_BEFORE_LOGIN):
+            connection.login._set_timer(1)
+            await until(lambda: not connection.login.is_valid)
+            await log_in(wire)
+            assert await is_served(wire)
+
+
 async def test_before_its_login_a_connection_has_little_room_and_little_time(tmp_path, caplog):
     async with node_with_logins(tmp_path / "a") as node:
         async with await Wire.to(node) as wire:

@@ -39,6 +39,7 @@ from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages import alter_share_group_offsets as altering
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.protocol.messages.share_fetch import ForgottenTopic
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.protocol.records.compression import Codec
@@ -144,6 +145,29 @@ async def test_a_member_that_hangs_up_while_it_waits_acquires_nothing(node: Node
     await put([node], "t", b"0")
     async with await Sharer.at(node, "b") as b:
         assert await b.take(1) == [(0, b"0", 1)]
+
+
+async def test_a_member_that_reconnects_ends_its_earlier_fetch(node: Node) -> None:
+    async with await Sharer.at(node) as earlier, await Sharer.at(node) as later:
+        abandoned = asyncio.create_task(earlier.fetch(max_wait_ms=FOREVER_MS))
+        await until(lambda: waiting(node))
+
+        await later.fetch()
+        await put([node], "t", b"0")
+        assert acquired(await abandoned) == []
+        assert await later.take(1) == [(0, b"0", 1)]
+
+
+async def test_a_member_leaves_a_dropped_partition_with_its_last_acknowledgement(node: Node) -> None:
+    await put([node], "t", b"0")
+    dropped = ForgottenTopic(topic_id=node.image.topics_by_name["t"].id, partitions=[0])
+    async with await Sharer.at(node) as a:
+        await a.take(1)
+        await a.fetch(topics=[], forgotten_topics_data=[dropped])
+        assert backlogs(node) == [(1, 1)]
+
+        assert await a.acknowledge((0, 0, ACCEPT)) == OK
+        await until(lambda: not node.services.shares().queues())
 
 
 async def test_a_lock_runs_out_unless_it_is_renewed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

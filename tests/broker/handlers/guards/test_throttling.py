@@ -19,6 +19,7 @@ from walrusmq.broker.node import Node
 from walrusmq.client.access import DEFAULT, Quota
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 BOTH_WAYS = pytest.mark.parametrize("connect", [Wire.to, Wire.through])
 BATCH = batch_of(bytes(10_000))
@@ -60,6 +61,19 @@ async def test_only_the_client_over_its_quota_is_muted_until_the_quota_is_lifted
         route.function for each in (node._ports.dispatcher, node.gateway.handling) for route in each._routes.values()
     ]
     assert {produce_handler.produce, fetch_handler.fetch} <= set(functions), "without quotas, nothing is in front"
+
+
+@BOTH_WAYS
+async def test_a_snapshot_without_the_quota_ends_the_pause(node: Node, connect: Any) -> None:
+    await limit(node, {"producer_byte_rate": 10}, user=DEFAULT)
+    request = produce("t", BATCH)
+    async with await connect(node) as wire:
+        assert (await wire.ask(request, 9)).throttle_time_ms > 900_000
+
+        node.image.quotas.clear()  # as if this node had missed the entry
+        snapshot = run_to_end(node.image.snapshot_in_steps())
+        run_to_end(node.image.load_in_steps(snapshot))
+        assert (await wire.ask(request, 9)).throttle_time_ms == 0
 
 
 async def test_a_waiting_fetch_is_charged_for_what_wakes_it(node: Node) -> None:
