@@ -1,10 +1,11 @@
-"""Makes mutmut's changes to the functions in ``targets.toml``, and prints those that no test notices.
+"""Makes mutmut's changes and omissions in the functions of ``targets.toml``, and prints those that no test notices.
 
-    python tests/mutation/run.py GROUP [REGEX]
+    python tests/mutation/run.py GROUP [REGEX [TEST...]]
 
 mutmut's own runner copies the tree, and skips properties. This one changes no file: it collects the tests once, and
 forks for each mutant. The child swaps the function's code, and runs the tests that reach the changed line, the quickest
-first, until one fails. With a REGEX, only the mutants whose description matches are tried.
+first, until one fails. With a REGEX, only the mutants whose description matches are tried. Each TEST is a path for
+pytest, and they replace the group's own.
 """
 
 from __future__ import annotations
@@ -32,10 +33,13 @@ import pytest
 from _pytest.runner import runtestprotocol
 from libcst.metadata import MetadataWrapper, PositionProvider
 from mutmut.mutation.mutators import mutation_operators
+from omissions import OMISSIONS
 from targets import GROUPS, TESTS, functions_in
 
 #: The other kinds change texts, or put None where it fails at once.
-KINDS = {"number", "name", "assignment.augmented", "operator.unary", "keyword", "operator", "if_expression"}
+KINDS = {"number", "name", "assignment.augmented", "operator.unary", "keyword", "operator", "if_expression", "omission"}
+#: Which of its tests a group runs, unless it has ``marks``.
+QUICK_MARKS = "not slow and not soak and not gateway"
 #: The CPU time of the tests that one mutant gets. A survivor's line says how many that were.
 BUDGET_S = float(os.environ.get("MUTANT_BUDGET_S", "2"))
 #: A group with more mutants than this gets a sample of them, always the same one.
@@ -66,15 +70,17 @@ def mutants_of(function):
     wrapper = MetadataWrapper(libcst.parse_module(textwrap.dedent("".join(lines))))
     module, places = wrapper.module, wrapper.resolve(PositionProvider)
     for node, statement in nodes_in(module.body[0].body, None):
-        for node_type, kind, operator in mutation_operators:
+        for node_type, kind, operator in (*mutation_operators, *OMISSIONS):
             for changed in operator(node) if kind in KINDS and isinstance(node, node_type) else ():
                 place = places[node]
-                old, new = (" ".join(module.code_for_node(each).split()) for each in (node, changed))
+                shown = (node.test, changed.test) if isinstance(node, libcst.If) else (node, changed)
+                old, new = (" ".join(module.code_for_node(each).split()) for each in shown)
+                last_line = places[node.test].end.line if isinstance(node, libcst.If) else place.end.line
                 yield Mutant(
                     function,
                     module.deep_replace(node, changed).code,
-                    range(first + places[statement].start.line - 1, first + place.end.line),
-                    f"{function.__qualname__}+{place.start.line - 1}:{place.start.column} {old} -> {new}",
+                    range(first + places[statement].start.line - 1, first + last_line),
+                    f"{function.__qualname__}+{place.start.line - 1}:{place.start.column} {kind}: {old} -> {new}",
                 )
 
 
@@ -196,11 +202,13 @@ class Mutations:
         return True
 
 
-def main(group, pattern=""):
+def main(group, pattern="", *tests):
     target = GROUPS[group]
     mutations = Mutations(target["code"], pattern)
-    options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", "not slow and not soak and not gateway"]
-    status = pytest.main([*options, *(str(TESTS / each) for each in target["tests"])], [mutations])
+    options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", target.get("marks", QUICK_MARKS)]
+    paths = tests or [str(TESTS / each) for each in target["tests"]]
+
+    status = pytest.main([*options, *paths], [mutations])
     print(f"{group}: {mutations.counts.total()} mutants, {dict(mutations.counts)}")
     return status
 

@@ -9,9 +9,16 @@ TESTS = Path(__file__).resolve().parents[1]
 GROUPS = tomllib.loads((TESTS / "mutation" / "targets.toml").read_text())
 
 
+def names_in(module):
+    """The functions and classes that the module defines."""
+    return [name for name, each in vars(module).items() if getattr(each, "__module__", None) == module.__name__]
+
+
 def functions_in(module_name, names):
-    for name in names:
-        found = module = importlib.import_module(f"walrusmq.{module_name}")
+    module = importlib.import_module(f"walrusmq.{module_name}")
+
+    for name in names_in(module) if names == "all" else names:
+        found = module
         for part in name.split("."):
             found = vars(found)[part]
         for each in vars(found).values() if inspect.isclass(found) else [found]:
