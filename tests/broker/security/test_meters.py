@@ -62,3 +62,29 @@ def test_the_meter_that_was_used_longest_ago_makes_room(monkeypatch: pytest.Monk
         measured.charge(busy, 1, 0)
         measured.charge(Quota(1, number), 1, 0)
     assert (len(measured), measured.pause_s(busy, 0)) == (3, 19)
+
+
+def test_a_more_specific_entity_hides_only_the_limits_that_it_has() -> None:
+    quotas: Quotas = {Entity("u", "c"): {CONSUMER_BYTE_RATE: 1.0}, Entity(None, DEFAULT): {RATE: 2.0}}
+    assert find_quota(quotas, RATE, "u", "c").bytes_per_s == 2
+
+
+def test_a_changed_limit_forgives_the_debt_of_the_old_one() -> None:
+    old, new = (find_quota({Entity("u", None): {RATE: limit}}, RATE, "u", "c") for limit in (1.0, 1000.0))
+    measured = Meters()
+    assert measured.charge(old, 5000, 0) == 4999
+    assert measured.charge(new, 1000, 0) == 0
+
+
+def test_a_user_shares_no_meter_with_a_client_id_of_the_same_name() -> None:
+    quotas: Quotas = {Entity("x", None): {RATE: 1.0}, Entity(None, "x"): {RATE: 1.0}}
+    assert find_quota(quotas, RATE, "x", "c") != find_quota(quotas, RATE, "u", "x")
+
+
+def test_a_pause_runs_down_to_zero() -> None:
+    measured, quota = Meters(), Quota(10, 1)
+    assert measured.pause_s(quota, 50) == 0
+    assert measured.charge(quota, 1, 50) == 0
+
+    measured.charge(quota, 49, 50)
+    assert [measured.pause_s(quota, now_s) for now_s in (50, 53, 54, 99)] == pytest.approx([4, 1, 0, 0])

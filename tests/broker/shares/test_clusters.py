@@ -32,6 +32,7 @@ from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode, PolicyViolation
+from walrusmq.protocol.messages import share_acknowledge
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -240,3 +241,30 @@ async def test_metrics_count_each_record_once_and_keep_the_backlog_of_a_group_wi
         assert await a.close() == OK
     await put(nodes, "t", b"3")
     assert (await share_metrics(nodes))["backlog_entries g t"] == 7
+
+
+@pytest.mark.direct
+async def test_a_node_that_does_not_lead_a_partition_names_its_leader(nodes: Nodes) -> None:
+    one, two, _ = nodes
+    await create(nodes, "t", [1, 2])
+    await roll(nodes, "t", 2)
+    topic = one.image.topics_by_name["t"]
+    verdict = share_acknowledge.AcknowledgementBatch(acknowledge_types=[ACCEPT])
+    partitions = [share_acknowledge.AcknowledgePartition(acknowledgement_batches=[verdict])]
+    acknowledging = share_acknowledge.ShareAcknowledgeRequest(
+        group_id="g",
+        member_id="a",
+        share_session_epoch=1,
+        topics=[share_acknowledge.AcknowledgeTopic(topic_id=topic.id, partitions=partitions)],
+    )
+    async with await Sharer.at(one) as a:
+        fetched = await a.fetch()
+        acknowledged = await a.wire.ask(acknowledging, 2)
+        closed = await a.fetch((0, 0, ACCEPT), share_session_epoch=-1)
+
+    for response in (fetched, acknowledged, closed):
+        (part,) = parts_of(response)
+        assert (part.error_code or part.acknowledge_error_code) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        hint = part.current_leader
+        assert (hint.leader_id, hint.leader_epoch) == (2, topic.partitions[0].open.leader_epoch)
+        assert [(each.node_id, each.port) for each in response.node_endpoints] == [(2, two.listen_address[1])]

@@ -13,6 +13,7 @@ import pytest
 from support.nodes import tiered
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.nodes.embedded_clusters import put, roll
+from support.nodes.sharing import SETTINGS, sharing_node
 from support.waiting import PATIENCE_S, until
 from support.wire import rights
 from support.wire.wire_sharer import (
@@ -44,16 +45,12 @@ from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeat
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.protocol.records.compression import Codec
 
-SETTINGS = {"offsets_topic_num_partitions": 1, "transaction_state_log_num_partitions": 1, "fsync": "never"}
 OK = ErrorCode.NONE
 
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
-    async with running_node(tmp_path, **SETTINGS) as started:
-        async with await Wire.to(started) as wire:
-            await create_topic(wire, "t", 2)
-        await share_group([started])
+    async with sharing_node(tmp_path) as started:
         yield started
 
 

@@ -1,5 +1,7 @@
 """The epochs, partitions and limits of share sessions, without a node."""
 
+import weakref
+
 import pytest
 
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
@@ -112,3 +114,50 @@ def test_ids_are_neither_empty_nor_too_long(sessions):
             sessions.open(*ids, "connection")
 
     assert sessions.open(group, member, "connection") is sessions.find(group, member)
+
+
+def test_a_member_id_has_a_session_in_each_group(sessions):
+    one, other = (sessions.open(group, "m", "connection") for group in "gh")
+    assert (sessions.advance("g", "m", 1), sessions.advance("h", "m", 1)) == (one, other)
+    assert one is not other
+
+
+def test_a_full_node_lets_a_member_open_its_session_again_and_frees_the_partitions(sessions):
+    first = sessions.open("g", "first", "old")
+    second = sessions.open("g", "second", "old")
+    assert (fill(sessions, first), fill(sessions, second)) == (2, 1)
+
+    sessions.open("g", "first", "new")
+    assert fill(sessions, second) == 2
+
+    sessions.close(first)
+    assert (sessions.of_connection("old"), sessions.of_connection("new")) == ([second], [])
+
+
+def test_a_partition_that_is_named_again_counts_once(sessions):
+    session = sessions.open("g", "m", "connection")
+    for key in (A, B, A, B, A):
+        sessions.add(session, key)
+
+    assert fill(sessions, sessions.open("g", "other", "connection")) == 1
+
+
+def test_closing_an_ended_session_spares_its_successor(sessions):
+    ended = sessions.open("g", "m", "connection")
+    sessions.close(ended)
+    successor = sessions.open("g", "m", "connection")
+
+    sessions.close(ended)
+    assert sessions.find("g", "m") is successor
+
+
+def test_a_connection_without_sessions_is_let_go(sessions):
+    class Connection:
+        pass
+
+    connection = Connection()
+    is_kept = weakref.ref(connection)
+    sessions.close(sessions.open("g", "m", connection))
+
+    del connection
+    assert is_kept() is None

@@ -8,7 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.timing.clocks import pausable
+from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Admin
@@ -16,9 +19,12 @@ from walrusmq.broker.handlers import fetch as fetch_handler
 from walrusmq.broker.handlers import produce as produce_handler
 from walrusmq.broker.handlers.guards.throttling import MAX_THROTTLE_MS
 from walrusmq.broker.node import Node
+from walrusmq.broker.server.handling import SHORT_ELEMENTS
 from walrusmq.client.access import DEFAULT, Quota
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
+from walrusmq.protocol.messages.fetch import FetchPartition
+from walrusmq.protocol.messages.produce import PartitionProduceData
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
 BOTH_WAYS = pytest.mark.parametrize("connect", [Wire.to, Wire.through])
@@ -173,3 +179,114 @@ async def test_pauses_are_capped_added_up_and_noted_for_their_connections(node: 
 
         assert node.metrics.throttled_seconds["producer_byte_rate",] == pytest.approx(2 * MAX_THROTTLE_MS / 1000)
         assert sum(each.activity.was_throttled for each in node.listener.connections) == 2
+
+
+@BOTH_WAYS
+async def test_the_first_quota_reaches_a_client_that_is_already_at_work(node: Node, connect: Any) -> None:
+    async with await connect(node) as producer, await connect(node) as consumer:
+        for _ in range(3):
+            await producer.ask(produce("t", BATCH), 9)
+            await consumer.ask(fetch("t", 0), 12)
+
+        await limit(node, {"producer_byte_rate": 10, "consumer_byte_rate": 10}, user=DEFAULT)
+        assert (await producer.ask(produce("t", BATCH), 9)).throttle_time_ms > 900_000
+        assert (await consumer.ask(fetch("t", 0), 12)).throttle_time_ms > 900_000
+
+
+@BOTH_WAYS
+@pytest.mark.parametrize("empty_partitions", [1, SHORT_ELEMENTS])
+async def test_all_partitions_of_a_request_count_once(node: Node, connect: Any, empty_partitions: int) -> None:
+    writing, reading = produce("wide", BATCH), fetch("wide", 0)
+    writing.topic_data[0].partition_data.append(PartitionProduceData(index=1, records=BATCH))
+    reading.topics[0].partitions.append(FetchPartition(partition=1, partition_max_bytes=1 << 20))
+    writing.topic_data += produce("t", BATCH).topic_data
+    reading.topics += fetch("t", 0).topics
+    for index in range(2, 2 + empty_partitions):
+        writing.topic_data[0].partition_data.append(PartitionProduceData(index=index, records=None))
+        reading.topics[0].partitions.append(FetchPartition(partition=index))
+
+    rate = 3 * len(BATCH)
+    await limit(node, {"producer_byte_rate": rate, "consumer_byte_rate": rate}, user=DEFAULT)
+    charged = []
+    node.services.meters.charge = lambda _, size_bytes, __: charged.append(size_bytes) or 0.0
+    async with await connect(node) as wire:
+        await create_topic(wire, "wide", 2)
+        await wire.ask(writing, 9)
+        await wire.ask(reading, 12)
+    assert charged == [rate, rate]
+
+
+async def test_a_consumer_is_paused_and_counted_by_its_own_quota(node: Node) -> None:
+    await limit(node, {"consumer_byte_rate": 10}, user=DEFAULT)
+    async with await Wire.to(node) as wire:
+        assert (await wire.ask(produce("t", BATCH), 9)).throttle_time_ms == 0
+        assert not node.metrics.throttled_seconds
+
+        pause_s = len(BATCH) / 10 - 1
+        assert (await wire.ask(fetch("t", 0), 12)).throttle_time_ms == pytest.approx(1000 * pause_s, abs=1)
+        assert max(each.muted_for_s for each in node.listener.connections) == pytest.approx(pause_s, rel=0.05)
+        assert node.metrics.throttled_seconds == {("consumer_byte_rate",): pytest.approx(pause_s)}
+
+
+@pytest.mark.parametrize(
+    ("limits", "max_bytes", "batches"),
+    [({"producer_byte_rate": 10}, 1 << 20, 3), ({"consumer_byte_rate": 1 << 30}, 2 * len(BATCH), 2)],
+)
+async def test_a_quota_that_is_no_obstacle_leaves_a_fetch_as_it_is(
+    node: Node, limits: dict[str, int], max_bytes: int, batches: int
+) -> None:
+    async with await Wire.to(node) as wire:
+        for _ in range(3):
+            await wire.ask(produce("t", BATCH), 9)
+        await limit(node, limits, user=DEFAULT)
+
+        response = await wire.ask(fetch("t", 0, max_bytes=max_bytes, max_wait_ms=60_000), 12)
+        assert (len(response.responses[0].partitions[0].records), response.throttle_time_ms) == (
+            batches * len(BATCH),
+            0,
+        )
+
+
+async def test_a_consumer_that_is_only_a_little_over_its_quota_still_gets_a_seconds_worth(node: Node) -> None:
+    await limit(node, {"consumer_byte_rate": 2 * len(BATCH)}, user=DEFAULT)
+    async with await Wire.to(node) as first, await Wire.to(node) as second:
+        for _ in range(3):
+            await first.ask(produce("t", BATCH), 9)
+        await first.ask(fetch("t", 0), 12)
+        await first.ask(fetch("t", 2), 12)
+
+        assert len((await second.ask(fetch("t", 0), 12)).responses[0].partitions[0].records) == 2 * len(BATCH)
+
+
+async def test_a_client_without_an_id_has_the_default_quota_of_client_ids(node: Node) -> None:
+    await limit(node, {"producer_byte_rate": 1 << 30}, user="ANONYMOUS")
+    await limit(node, {"producer_byte_rate": 10}, user="ANONYMOUS", client_id=DEFAULT)
+    async with await Wire.to(node) as wire:
+        wire.client_id = None
+        assert (await wire.ask(produce("t", BATCH), 9)).throttle_time_ms > 900_000
+
+
+@BOTH_WAYS
+async def test_a_producer_that_asks_for_no_response_is_paused_too(node: Node, connect: Any) -> None:
+    await limit(node, {"producer_byte_rate": 10}, user=DEFAULT)
+    async with await connect(node) as wire:
+        wire.send(produce("t", BATCH, acks=0), 9)
+        await until(lambda: end_offset(node))
+
+        connections = [*node.listener.connections, *node.gateway.connections]
+        assert sum(each.muted_for_s > 900 for each in connections) == 1
+
+
+async def test_the_wait_for_the_disk_counts_as_part_of_the_pause(tmp_path: Path, monkeypatch) -> None:
+    let_pass, disk = pausable(monkeypatch), CrashDisk(tmp_path)
+    request = produce("t", BATCH)
+    async with running_node(tmp_path, files=disk, **LONG_LEASES) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await wire.ask(request, 9)
+        await limit(node, {"producer_byte_rate": 10}, user=DEFAULT)
+
+        with disk.held("fdatasync"):
+            wire.send(request, 9)
+            await until(lambda: end_offset(node) == 2)
+            let_pass(2)
+        assert 900_000 < (await wire.receive(request, 9)).throttle_time_ms <= 100 * len(BATCH) - 3000

@@ -1,0 +1,29 @@
+"""Quotas in a snapshot of the cluster image."""
+
+from support.metadata.handler_fakes import FakeNode
+
+from walrusmq.broker.metadata.quotas import DEFAULT, Entity, SetQuotas, saved_entity
+from walrusmq.protocol.features import Feature
+from walrusmq.runtime.timing.time_slicer import run_to_end
+
+
+def image_with(quotas):
+    node = FakeNode()
+    node.image.feature_level = max(feature.level for feature in Feature)
+    for entity, limits in quotas.items():
+        node.apply(SetQuotas(quotas=saved_entity(entity, limits)))
+    return node.image
+
+
+def test_a_snapshot_replaces_all_quotas_with_its_own():
+    quotas = {
+        Entity("u", "c"): {"producer_byte_rate": 1.0, "consumer_byte_rate": 2.0},
+        Entity("u", None): {"producer_byte_rate": 3.0},
+        Entity("u", DEFAULT): {"producer_byte_rate": 4.0},
+        Entity(None, "u"): {"consumer_byte_rate": 5.0},
+    }
+    follower = image_with({Entity("lifted", None): {"producer_byte_rate": 6.0}})
+
+    snapshot = run_to_end(image_with(quotas).snapshot_in_steps())
+    run_to_end(follower.load_in_steps(snapshot))
+    assert follower.quotas == quotas
