@@ -1,11 +1,15 @@
-"""CreateAcls and DeleteAcls on a node with an authorizer: each entry gets its own outcome."""
+"""The ACL requests on a node with an authorizer: each entry gets its own outcome."""
 
 import pytest
 from support.nodes.embedded import Wire, running_node
 
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq import Acl, AclFilter, Admin
+from walrusmq.broker.security.acl_changes import add_acls
+from walrusmq.protocol.acls import Operation, PatternType, Permission, ResourceType
+from walrusmq.protocol.errors import ErrorCode, RequestTimedOut
 from walrusmq.protocol.messages.create_acls import AclCreation, CreateAclsRequest
 from walrusmq.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
 
 ANY, TOPIC, READ, ALLOW, UNDEFINED = 1, 2, 3, 3, 99
 OK, INVALID = ErrorCode.NONE, ErrorCode.INVALID_REQUEST
@@ -69,3 +73,56 @@ async def test_a_request_over_the_limit_changes_nothing(node, wire, monkeypatch)
     assert await delete(wire, of("User:a"), of("User:b"), of("User:c")) == [INVALID] * 3
     assert await delete(wire, of("User:c")) == [["User:c"]]
     assert await delete(wire, of(None)) == [["User:a", "User:b"]]
+
+
+async def test_each_field_of_a_filter_selects_and_each_field_of_a_rule_comes_back(node):
+    usual = Acl.allow("a", "read", topic="t")
+    differences = {
+        "resource_type": ResourceType.GROUP,
+        "name": "u",
+        "pattern_type": PatternType.PREFIXED,
+        "principal": "User:b",
+        "host": "10.0.0.1",
+        "operation": Operation.WRITE,
+        "permission": Permission.DENY,
+    }
+    others = [usual._replace(**{field: value}) for field, value in differences.items()]
+    async with Admin(node.bootstrap_servers) as admin:
+        await admin.create_acls([usual, *others])
+        assert sorted(await admin.list_acls()) == sorted([usual, *others])
+
+        for (field, value), rule in zip(differences.items(), others, strict=True):
+            assert await admin.list_acls(AclFilter(**{field: value})) == [rule]
+            assert await admin.delete_acls([AclFilter(**{field: value})]) == [rule]
+        assert list(node.image.acls.rules) == [usual]
+
+
+async def test_an_operation_that_only_the_client_knows_matches_nothing(wire):
+    await create(wire, "User:a")
+    anything = dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
+    request = DescribeAclsRequest(resource_type_filter=ANY, operation=UNDEFINED, permission_type=ANY, **anything)
+
+    response = await wire.ask(request, 3)
+    assert (response.error_code, response.resources) == (OK, [])
+
+
+async def test_a_node_that_lags_deletes_the_rules_that_it_has_yet_to_learn(node, wire, monkeypatch):
+    proposer = node.services.proposer
+
+    async def catch_up_and_propose(*command):
+        monkeypatch.undo()
+        await add_acls(proposer, [Acl.allow("late", "read", topic="t")])
+        return await proposer.propose(*command)
+
+    monkeypatch.setattr(proposer, "propose", catch_up_and_propose)
+    assert await delete(wire, of(None)) == [["User:late"]]
+
+
+async def test_a_change_that_fails_is_reported_for_each_entry(node, wire, monkeypatch):
+    async def time_out(*_):
+        raise RequestTimedOut("no majority")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(node.services.proposer, "propose", time_out)
+        assert await create(wire, "User:a", "untyped") == [ErrorCode.REQUEST_TIMED_OUT, INVALID]
+        assert await delete(wire, of("User:a"), of("User:b")) == [ErrorCode.REQUEST_TIMED_OUT] * 2

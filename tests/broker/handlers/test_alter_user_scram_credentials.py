@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+
 import pytest
 from support.nodes.embedded import Wire, running_node
 from support.nodes.logins import PASSWORD, log_in, node_with_logins
@@ -9,7 +11,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.users import DeleteCredential, Users
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, NotController
 from walrusmq.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     ScramCredentialDeletion,
@@ -96,3 +98,45 @@ def test_a_decoy_looks_like_the_salts_of_javas_tools():
     for name in "abcdefgh":
         decoy = users.decoy(name, mechanism)
         assert (decoy.iterations, decoy.salt.isalnum(), 22 < len(decoy.salt) <= 26) == (8192, True, True)
+
+
+async def test_the_answer_waits_for_the_other_nodes_and_a_failed_change_is_reported(tmp_path, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "walrusmq.audit")
+    known_at_wait = []
+
+    async def note_wait():
+        known_at_wait.append(list(node.image.users.by_name))
+
+    async def refuse(*_):
+        raise NotController("no leader")
+
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        with monkeypatch.context() as patch:
+            patch.setattr(node.services.proposer, "others_have_applied", note_wait)
+            assert await altered(wire, [upsertion("ada")]) == {"ada": "NONE"}
+            assert known_at_wait == [["ada"]]
+
+            patch.setattr(node.services.proposer, "propose", refuse)
+            assert await altered(wire, [upsertion("bob")]) == {"bob": "NOT_CONTROLLER"}
+    assert ("of user ada" in caplog.text, "of user bob" in caplog.text) == (True, False)
+
+
+async def test_a_user_that_is_named_twice_and_a_request_over_the_limit_change_nothing(tmp_path, monkeypatch):
+    monkeypatch.setattr("walrusmq.broker.handlers.alter_user_scram_credentials.MAX_CHANGES", 2)
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        assert await altered(wire, [upsertion("a"), upsertion("b")]) == dict.fromkeys("ab", "NONE")
+        before = node.image.applied_index
+
+        assert await altered(wire, map(upsertion, "cd"), [("a", 1)]) == dict.fromkeys("acd", "POLICY_VIOLATION")
+        assert await altered(wire, [upsertion("a", mechanism=2)], [("a", 1)]) == {"a": "DUPLICATE_RESOURCE"}
+        assert await altered(wire, [upsertion("a", salt=b""), upsertion("a")]) == {"a": "UNACCEPTABLE_CREDENTIAL"}
+        assert await altered(wire, deletions=[("a", 2)]) == {"a": "RESOURCE_NOT_FOUND"}
+        assert node.image.applied_index == before
+
+        assert await described(wire, "a", "a") == {"a": ErrorCode.DUPLICATE_RESOURCE}
+        assert await described(wire, "b") == {"b": [(1, 4096)]}
+
+
+async def test_a_client_without_the_right_gets_a_refusal_for_each_user(tmp_path):
+    async with running_node(tmp_path, fsync="never", authorizer="standard") as node, await Wire.to(node) as wire:
+        assert await altered(wire, [upsertion("a")], [("b", 1)]) == dict.fromkeys("ab", "CLUSTER_AUTHORIZATION_FAILED")

@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.quotas import Entity, SetQuotas, saved_entity
 from walrusmq.broker.security import authorizer
 from walrusmq.broker.security.authorizer import Access, Authorizer
-from walrusmq.broker.security.dead_letter_acls import would_gain_copies
+from walrusmq.broker.security.dead_letter_acls import refusal_of_topic, would_gain_copies
 from walrusmq.protocol.acls import Operation, Permission, ResourceType
 from walrusmq.protocol.errors import PolicyViolation, TopicAuthorizationFailed, UnsupportedVersion
 from walrusmq.runtime.timing.time_slicer import run_to_end
@@ -183,3 +183,103 @@ def test_users_whom_no_rule_names_get_no_way_to_copies_in_dead_letters() -> None
 
     world.change(added=[Acl.allow("a", READ, topic="dead")])
     assert who_gains() is None
+
+
+def test_a_decision_holds_only_for_its_own_user_host_operation_and_resource() -> None:
+    world = World(Acl.allow("a", READ, topic="t", host="10.0.0.1"))
+    assert world.of().allows(READ, TOPIC, "t")
+
+    assert not world.of("b").allows(READ, TOPIC, "t")
+    assert not world.of(host="10.0.0.2").allows(READ, TOPIC, "t")
+    assert not world.of(host="").allows(READ, TOPIC, "t")
+    assert not world.of().allows(WRITE, TOPIC, "t")
+    assert not world.of().allows(READ, ResourceType.GROUP, "t")
+    assert not world.of().allows(READ, TOPIC, "u")
+
+
+def test_a_range_may_be_given_by_any_address_in_it() -> None:
+    assert World(Acl.allow("a", READ, topic="t", host="10.9.9.9/8")).of().allows(READ, TOPIC, "t")
+
+
+@pytest.mark.parametrize(
+    ("rules", "may_write"),
+    [
+        ([Acl.allow("a", "all", topic="t")], True),
+        ([Acl.allow("*", WRITE, topic="t")], True),
+        ([Acl.allow("a", WRITE, topic="t", host="10.0.0.2")], False),
+        ([Acl.allow("a", WRITE, transactional_id="t")], False),
+        ([Acl.allow("a", READ, topic="t")], False),
+        ([Acl.deny("a", WRITE, topic="t")], False),
+        ([Acl.allow("a", WRITE, topic="t"), Acl.deny("*", "all", topic="t")], False),
+        ([Acl.allow("a", WRITE, topic="t"), Acl.deny("a", READ, topic="t")], True),
+        ([Acl.allow("a", WRITE, topic="t", prefixed=True), Acl.deny("a", WRITE, topic="*")], False),
+        ([Acl.allow("a", WRITE, topic="t"), Acl.deny("a", WRITE, topic="t"), Acl.allow("a", WRITE, topic="u")], True),
+    ],
+)
+def test_only_the_clients_own_rules_for_writing_make_any_topic_writable(rules: list[Acl], may_write: bool) -> None:
+    assert World(*rules).of().allows_any(WRITE, TOPIC) == may_write
+
+
+def test_some_topic_is_writable_for_a_super_user_and_where_no_rule_is_needed() -> None:
+    assert World().of("root").allows_any(WRITE, TOPIC)
+    assert World(Acl.deny("a", WRITE, topic="t"), allows_without_acl=True).of().allows_any(WRITE, TOPIC)
+
+
+def test_a_right_implies_only_the_description_that_it_needs() -> None:
+    def implied_by(operation: Operation) -> set[str]:
+        bits = World(Acl.allow("a", operation, topic="t")).of().operations(TOPIC, "t")
+        return {each.name for each in Operation if bits >> each & 1 and each is not operation}
+
+    for operation in (READ, WRITE, Operation.DELETE, Operation.ALTER):
+        assert implied_by(operation) == {"DESCRIBE"}
+    assert implied_by(Operation.ALTER_CONFIGS) == {"DESCRIBE_CONFIGS"}
+    assert implied_by(Operation.CREATE) == implied_by(Operation.DESCRIBE_CONFIGS) == set()
+
+
+@pytest.mark.parametrize(
+    ("kind", "names"),
+    [
+        (TOPIC, "READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS"),
+        (ResourceType.GROUP, "READ DELETE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS"),
+        (ResourceType.CLUSTER, "CREATE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE"),
+        (ResourceType.TRANSACTIONAL_ID, "WRITE DESCRIBE TWO_PHASE_COMMIT"),
+    ],
+)
+def test_a_super_user_has_each_operation_of_a_resource(kind: ResourceType, names: str) -> None:
+    assert World().of("root").operations(kind, "x") == sum(1 << Operation[name] for name in names.split())
+
+
+@pytest.mark.parametrize("operation", ["read", "write", "alter-configs", "describe", "delete"])
+def test_a_dead_letter_topic_is_for_those_who_may_read_write_or_configure_it(operation: str) -> None:
+    refusal = refusal_of_topic(World(Acl.allow("a", operation, topic="dead")).of(), "dead")
+    assert (refusal is None) == (operation in ("read", "write", "alter-configs"))
+
+
+CONFIGURES, READS_DEAD, READS_SOURCE = (
+    {"operation": "alter-configs", "group": "g"},
+    {"operation": READ, "topic": "dead"},
+    {"operation": READ, "topic": "source"},
+)
+
+
+@pytest.mark.parametrize(
+    ("rules", "gainer"),
+    [
+        ([Acl.allow("a", **CONFIGURES), Acl.allow("*", **READS_DEAD)], "User:a"),
+        ([Acl.allow("*", **CONFIGURES), Acl.allow("a", **READS_DEAD)], "User:a"),
+        (
+            [
+                *(Acl.allow("*", **each) for each in (CONFIGURES, READS_DEAD, READS_SOURCE)),
+                Acl.deny("a", **READS_SOURCE),
+            ],
+            "User:a",
+        ),
+        ([Acl.allow("a", **CONFIGURES), Acl.allow("a", **READS_DEAD, host="10.0.0.1")], "User:a"),
+        ([Acl.allow("a", **CONFIGURES), Acl.allow("b", **READS_DEAD)], None),
+        ([Acl.allow("a", READ, group="g"), Acl.allow("a", **READS_DEAD)], None),
+        ([Acl.allow("root", **CONFIGURES), Acl.allow("root", **READS_DEAD)], None),
+    ],
+)
+def test_any_one_rule_can_name_who_would_gain_copies_in_dead_letters(rules: list[Acl], gainer: str | None) -> None:
+    world = World(*rules)
+    assert run_to_end(would_gain_copies(world.authorizer, world.image.acls, "g", "source", "dead")) == gainer

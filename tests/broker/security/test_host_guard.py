@@ -7,7 +7,7 @@ from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.live_events import get
 
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage
-from walrusmq.broker.security.host_guard import FOR_PROGRAMS, refuse_foreign_name
+from walrusmq.broker.security.host_guard import FOR_PROGRAMS, admit, public_names, refuse_foreign_name
 from walrusmq.broker.server.http import parse_head
 from walrusmq.broker.settings import SettingError, Settings
 
@@ -86,3 +86,16 @@ async def test_without_logins_a_proxy_on_the_nodes_machine_gets_no_records(tmp_p
 def test_a_public_name_that_could_never_match_stops_the_start(name):
     with pytest.raises(SettingError, match="HOST or HOST/PATH"):
         Settings.load({"http.public.names": name}, environ={})
+
+
+def test_a_public_name_loses_one_whole_path_and_the_gateways_name_may_be_spelled_in_any_way():
+    given = {"http.public.names": "ops.example/a, ops.example/a/a", "gateway.listen": "0"}
+    names = public_names(Settings.load(given | {"gateway.advertised.listener": "Gateway.Example.:9095"}, environ={}))
+
+    for host, path, served in [
+        ("ops.example", "/about", "/about"),
+        ("ops.example", "/a/a/a/x", "/a/x"),
+        ("gateway.example", "/a/x", "/a/x"),
+    ]:
+        request = parse_head(f"GET {path} HTTP/1.1\r\nHost: {host}".encode())
+        assert (admit(ClusterImage(), names, request), request.path) == (None, served)

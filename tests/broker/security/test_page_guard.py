@@ -1,19 +1,23 @@
 """The HTTP port asks as much as the ports for clients do, and answers probes whatever others do."""
 
 import asyncio
+import re
 import ssl
 from base64 import b64encode
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 from support.nodes.live_events import get
-from support.nodes.logins import ADA, PASSWORD, Issuer, node_with_logins
+from support.nodes.logins import ADA, PASSWORD, Issuer, login_settings, node_with_logins
 from support.waiting import until
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.monitoring import monitoring
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.security import page_guard
+from walrusmq.broker.security.page_guard import PageGuard
+from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.certificates import make_certificates
 
 AS_ADA = f"Authorization: Basic {b64encode(f'ada:{PASSWORD}'.encode()).decode()}\r\n"
@@ -117,3 +121,56 @@ async def test_records_on_the_page_count_against_the_viewers_quota(tmp_path, mon
             await producer.send_and_wait("t", b"x" * 1000)
         await admin.alter_quotas({"consumer_byte_rate": 1}, user="ada")
         assert [(await get(node, "/records?topic=t", headers=AS_ADA))[0] for _ in range(2)] == [200, 429]
+
+
+async def greet(request):
+    return HttpResponse(200, request.principal.encode())
+
+
+def user_of(certificate):
+    if certificate == b"unmapped":
+        raise ValueError("no rule matches")
+    return certificate.decode()
+
+
+async def outcome(guard, authorization="", path="/", **fields):
+    """The viewer's principal, or else the status and the ways to log in."""
+    response = await guard.answer(greet, HttpRequest("GET", path, {"authorization": authorization}, False, **fields))
+    if response.status == 200:
+        return response.body.decode()
+    return response.status, re.findall("Basic|Bearer", response.headers.get("WWW-Authenticate", ""))
+
+
+BASIC = AS_ADA.removeprefix("Authorization: ").strip()
+
+
+async def test_a_password_crosses_the_network_only_with_tls_or_where_plain_is_enabled(tmp_path):
+    issuer = Issuer(tmp_path)
+    async with node_with_logins(tmp_path / "data", **issuer.settings()) as node:
+        logins = node.services.logins
+        for mechanisms, protocol, expected in [
+            (("PLAIN",), "PLAINTEXT", ["User:ada", (401, ["Basic"])]),
+            (("SCRAM-SHA-512",), "SSL", ["User:ada", (401, ["Basic"])]),
+            (("SCRAM-SHA-512",), "PLAINTEXT", [(403, []), (403, [])]),
+            (("SCRAM-SHA-512", "OAUTHBEARER"), "PLAINTEXT", [(401, ["Bearer"]), "User:bob"]),
+            (("OAUTHBEARER",), "SSL", [(401, ["Bearer"]), "User:bob"]),
+        ]:
+            logins.rules = replace(logins.rules, mechanisms=mechanisms)
+            settings = login_settings(tmp_path, http_security_protocol=protocol)
+            guard = PageGuard(settings, node.lifecycle, logins, user_of)
+
+            offers = (BASIC, f"Bearer {issuer.token(sub='bob')}")
+            assert [await outcome(guard, each, peer="10.0.0.1") for each in offers] == expected, mechanisms
+        assert not any(node.metrics.failed_logins.values())
+
+
+async def test_a_certificate_names_the_viewer_unless_a_login_is_needed_too(tmp_path):
+    async with node_with_logins(tmp_path) as node:
+        settings = login_settings(tmp_path, listeners="SSL://127.0.0.1:0", ssl_client_auth="required")
+        guard = PageGuard(settings, node.lifecycle, None, user_of)
+        assert [await outcome(guard, certificate=each) for each in (b"alice", b"unmapped")] == ["User:alice", (403, [])]
+
+        guard = PageGuard(settings, node.lifecycle, node.services.logins, user_of)
+        assert await outcome(guard, BASIC, certificate=b"unmapped") == "User:ada"
+        assert await outcome(guard, BASIC) == (403, [])
+        assert await outcome(guard, certificate=b"alice") == await outcome(guard, path="/metrics") == (401, ["Basic"])

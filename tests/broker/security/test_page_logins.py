@@ -15,6 +15,9 @@ from support.nodes.logins import ADA, PASSWORD, Issuer, node_with_logins
 from walrusmq import Acl, Admin, Consumer, Producer
 from walrusmq.broker.overview import PATHS, live_picture
 from walrusmq.broker.security.acl_changes import add_acls
+from walrusmq.broker.security.page_logins import after_login
+from walrusmq.broker.server.http import HttpRequest, HttpResponse
+from walrusmq.broker.server.logins import TooManyLogins
 from walrusmq.certificates import make_certificates
 
 
@@ -90,3 +93,53 @@ async def test_an_open_page_ends_when_its_user_is_removed(tmp_path: Path, monkey
             with pytest.raises(asyncio.IncompleteReadError):  # noqa: PT012
                 for _ in range(1000):
                     await events.next()
+
+
+async def test_a_password_may_have_a_colon_and_a_wrong_one_is_counted_against_its_address(
+    tmp_path: Path, caplog
+) -> None:
+    async with node_with_logins(tmp_path, first_password="a:b") as node:
+        assert (await get(node, "/metrics", headers=basic("ada:a:b").replace("Basic", "bASIC ")))[0] == 200
+
+        unreadable = [basic("ada"), basic("ada:a:b").replace("Basic ", "Basic !")]
+        for headers in unreadable:
+            assert "isn't NAME:PASSWORD" in (await get(node, "/metrics", headers=headers))[2]
+        assert (await get(node, "/metrics", headers=basic("ada:a:b").replace("Basic", "Digest")))[0] == 401
+        assert not any(node.metrics.failed_logins.values())
+
+        assert (await get(node, "/metrics", headers=basic("ada:a")))[0] == 401
+        assert "a login from 127.0.0.1 failed (PLAIN)" in caplog.text
+
+
+async def test_an_overloaded_node_ends_an_open_page_and_asks_for_another_try(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    closed = []
+
+    async def events():
+        try:
+            while True:
+                yield b"event"
+        finally:
+            closed.append(True)
+
+    stream = events()
+
+    async def page(request):
+        assert not request.is_logging_in
+        return HttpResponse(200, b"", stream=stream)
+
+    async def overloaded(*_):
+        raise TooManyLogins
+
+    request = HttpRequest("GET", "/live", {"authorization": AS_ADA.partition(": ")[2]}, False)
+    async with node_with_logins(tmp_path) as node:
+        logins = node.services.logins
+        opened = await after_login(logins, page, request, accepts_passwords=True)
+        assert await anext(opened.stream) == b"event"
+
+        monkeypatch.setattr(logins, "check_password", overloaded)
+        refused = await after_login(logins, page, request, accepts_passwords=True)
+        assert (refused.status, refused.headers, request.is_logging_in) == (503, {"Retry-After": "1"}, False)
+
+        assert (await anext(opened.stream, None), closed) == (None, [True])

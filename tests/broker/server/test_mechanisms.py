@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import hmac
 import random
-from base64 import b64decode
+from base64 import b64decode, b64encode
 
 import pytest
 from support.seeds import seeds
@@ -40,6 +41,17 @@ def test_a_recorded_scram_login_cannot_be_replayed():
     assert scram(final=FINAL.replace(SERVER_NONCE, b"another"), server_nonce=b"another") is None
 
 
+def test_an_older_librdkafka_may_repeat_its_nonce_and_any_client_may_add_extensions():
+    first = b"y,a=user," + FIRST[3:] + b",x=1"
+    signed = b"c=%s,r=%s%s%s,y=2" % (b64encode(b"y,a=user,"), FIRST[12:], FIRST[12:], SERVER_NONCE)
+    transcript = b",".join([FIRST[3:] + b",x=1", CHALLENGE, signed])
+    client_key = hmac.digest(SHA_256.hash_password("pencil", SALT, 4096), b"Client Key", "sha256")
+    signature = hmac.digest(PENCIL.stored_key, transcript, "sha256")
+    proof = bytes(a ^ b for a, b in zip(client_key, signature, strict=True))
+
+    assert scram(first, signed + b",p=" + b64encode(proof)) == b"v=" + b64encode(PENCIL.server_signature(transcript))
+
+
 def test_names_are_unescaped_once():
     assert ScramExchange("y,a=a=2Cb=3D2Cé,n=a=2Cb=3D2Cé,r=x,other=1".encode()).name == "a,b=2Cé"
     assert read_plain("é\0é\0 pass,word=".encode()) == ("é", " pass,word=")
@@ -51,6 +63,7 @@ def test_names_are_unescaped_once():
     [
         (read_plain, b"", "needs a name"),
         (read_plain, b"\0ada\0", "needs a name"),
+        (read_plain, b"\0\0secret", "needs a name"),
         (read_plain, b"\0ada\0secret\0", "needs a name"),
         (read_plain, b"root\0ada\0secret", "authorization id"),
         (read_plain, b"\0ada\0secret\xff", "UTF-8"),
@@ -62,7 +75,11 @@ def test_names_are_unescaped_once():
         (ScramExchange, b"n,,n=ada,r=", "malformed"),
         (ScramExchange, b"n,,n=ada,r=x,tokenauth=true", "delegation tokens"),
         (lambda final: scram(final=final), FINAL.replace(b"biws", b"eSws"), "doesn't match"),
+        (ScramExchange, b"n,,n=ada,r=x,TokenAuth=TRUE", "delegation tokens"),
+        (ScramExchange, b"n,,n=ada,r=" + b"x" * 9000, "more than"),
+        (lambda final: scram(final=final), FINAL + b"A" * 9000, "more than"),
         (lambda final: scram(final=final), FINAL + b"!", "malformed"),
+        (read_bearer, BEARER + b"secret", "malformed"),
         (read_bearer, b"n,,\x01other=auth=Bearer secret\x01\x01", "malformed"),
         (read_bearer, b"\x01", "malformed"),
     ],

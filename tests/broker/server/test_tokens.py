@@ -164,3 +164,19 @@ async def test_keys_from_a_url_follow_the_issuer_and_outlast_its_failures(issuer
             assert await service.check_token(successor.token(sub="bob"), "here") == "User:bob"
             with pytest.raises(SaslAuthenticationFailed):
                 await service.check_token(issuer.token(), "here")
+
+
+@pytest.mark.parametrize("answer", ["HTTP/1.0 503 Later\r\n\r\n", "nonsense\r\n\r\n", "HTTP/1.0 200 OK\r\n\r\nKEYS "])
+async def test_a_node_starts_without_its_issuer_and_takes_the_keys_later(issuer, tmp_path, monkeypatch, answer):
+    monkeypatch.setenv("no_proxy", "*")
+    monkeypatch.setattr(tokens, "MAX_KEY_SET_BYTES", len(issuer.key_set))
+    monkeypatch.setattr(tokens, "URL_PAUSE_S", 0)
+    responses = [answer.replace("KEYS", issuer.key_set)]
+    async with serving(responses) as (url, _):
+        given = issuer.settings() | {"sasl_oauthbearer_jwks_endpoint_url": url}
+        async with node_with_logins(tmp_path / "data", **given) as node:
+            with pytest.raises(SaslAuthenticationFailed):
+                await node.services.logins.check_token(issuer.token(), "here")
+
+            responses.append("HTTP/1.0 200 OK\r\n\r\n" + issuer.key_set)
+            assert await node.services.logins.check_token(issuer.token(), "here") == "User:ada"
