@@ -171,13 +171,16 @@ async def test_the_end_of_a_session_goes_by_the_present_delivery_limit(node):
 
 
 async def test_the_setting_limits_the_sessions(tmp_path):
-    async with sharing_node(tmp_path, group_share_max_share_sessions=1) as node:
-        async with await Sharer.at(node) as a, await Sharer.at(node, "b") as b:
-            await a.fetch()
-            assert (await b.fetch()).error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
+    async with (
+        sharing_node(tmp_path, group_share_max_share_sessions=1) as node,
+        await Sharer.at(node) as a,
+        await Sharer.at(node, "b") as b,
+    ):
+        await a.fetch()
+        assert (await b.fetch()).error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
 
-            await hang_up(node, a)
-            assert (await b.fetch()).error_code == OK
+        await hang_up(node, a)
+        assert (await b.fetch()).error_code == OK
 
 
 async def test_a_node_at_its_limit_of_queues_still_serves_those_that_it_has(node, monkeypatch):
