@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+import weakref
 
 import pytest
 from support.nodes.embedded import batch_of, create_topic
@@ -14,6 +15,7 @@ from support.wire.wire_sharer import ACCEPT, FOREVER_MS, Sharer, acquired, confi
 from walrusmq import Admin
 from walrusmq.broker.handlers import share_fetch
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
+from walrusmq.broker.shares.led_queue import LedQueue
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.share_fetch import FetchPartition, FetchTopic, ForgottenTopic
@@ -43,6 +45,18 @@ async def begin_to_wait(node, member, *verdicts, **fields):
     await until(lambda: node.services.fetches.waiting - before or fetching.done())
     assert not fetching.done()
     return fetching
+
+
+async def postpone_offer(node, monkeypatch):
+    """Produce a record, as if the event loop had no time yet to offer it. Calling the result makes the offer."""
+    postponed = []
+    offer = LedQueue._offer
+    await until(lambda: not any(queue.is_due for queue in node.services.shares()._queues.values()))
+    with monkeypatch.context() as patch:
+        patch.setattr(LedQueue, "_offer", lambda queue: postponed.append(queue))
+        await put([node], "t", b"0")
+        await until(lambda: postponed)
+    return lambda: [offer(queue) for queue in postponed]
 
 
 @pytest.mark.parametrize(
@@ -116,10 +130,11 @@ async def test_a_fetch_that_acknowledges_waits_too_and_any_record_in_any_partiti
     await put([node], "t", b"0")
     await a.take(1)
     fetching = await begin_to_wait(node, a, (0, 0, ACCEPT), min_bytes=1 << 20)
+    (is_kept,) = map(weakref.ref, node.services.fetches.waiting)
 
     await put([node], "t", b"1", partition=1)
     assert acquired(await fetching) == [(0, b"1", 1)]
-    assert waiting(node) == 0
+    await until(lambda: is_kept() is None)
 
 
 async def test_a_node_that_stops_ends_each_wait_and_begins_none(node, a):
@@ -156,18 +171,39 @@ async def test_a_fetch_that_wants_nothing_gets_nothing_and_holds_up_nobody(node,
 
 @pytest.mark.parametrize(("max_wait_ms", "is_overtaken"), [(0, True), (1, False)])
 async def test_only_a_fetch_that_cannot_wait_goes_before_one_that_is_about_to_be_served(
-    node, a, max_wait_ms, is_overtaken
+    node, a, monkeypatch, max_wait_ms, is_overtaken
 ):
     async with await Sharer.at(node, "b") as b:
         await b.fetch()
         first = await begin_to_wait(node, a)
-        queue = node.services.shares().sessions.find("g", "b").own.queues[node.image.topics_by_name["t"].id, 0]
-        queue.is_due = True  # as if the offer were waiting for its slice
-        await put([node], "t", b"0")
+        await postpone_offer(node, monkeypatch)
 
         assert bool(acquired(await b.fetch(max_wait_ms=max_wait_ms))) == is_overtaken
         node.services.fetches.end_waits()
         await first
+
+
+async def test_a_fetch_whose_wait_has_just_ended_leaves_a_record_to_the_next(node, a, monkeypatch):
+    ended = await begin_to_wait(node, a)
+    offer = await postpone_offer(node, monkeypatch)
+    node.services.fetches.end_waits()
+    offer()
+
+    assert acquired(await ended) == []
+    assert acquired(await a.fetch()) == [(0, b"0", 1)]
+
+
+async def test_a_record_that_comes_just_before_the_wait_begins_ends_it(node, monkeypatch):
+    def too_early(*_):
+        monkeypatch.setattr(LedQueue, "deliver", deliver)
+
+    async with await Sharer.at(node) as a:
+        await a.fetch()
+        await put([node], "t", b"0")
+        deliver = LedQueue.deliver
+        monkeypatch.setattr(LedQueue, "deliver", too_early)
+
+        assert acquired(await a.fetch(max_wait_ms=FOREVER_MS)) == [(0, b"0", 1)]
 
 
 async def test_an_error_is_reported_at_once_but_not_twice_in_a_row(node, monkeypatch):
@@ -210,16 +246,6 @@ async def test_each_new_connection_of_a_member_ends_the_wait_on_the_one_before(n
 
         await third.fetch()
         assert acquired(await later) == []
-
-
-async def test_a_fetch_that_is_over_takes_no_record_from_the_next_in_line(node, a):
-    async with await Sharer.at(node, "b") as b:
-        ended = await begin_to_wait(node, a, max_records=1)
-        fetching = await begin_to_wait(node, b)
-
-        await put([node], "t", b"0")
-        await put([node], "t", b"1")
-        assert (acquired(await ended), acquired(await fetching)) == ([(0, b"0", 1)], [(1, b"1", 1)])
 
 
 @pytest.mark.parametrize("ending", ["session", "connection"])

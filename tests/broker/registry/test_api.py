@@ -6,28 +6,14 @@ import random
 import uuid
 
 import pytest
-from support.clients.schema_registry import Rest, avro
+from support.clients.schema_registry import avro
 
 from walrusmq.broker.registry.routes import ROUTES
 from walrusmq.client import SchemaDeserializer, SchemaSerializer
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.testing.nodes.local_broker import LocalBroker
 
 VERSIONS = "/subjects/s/versions"
 REQUIRED = {"schema": json.dumps({"type": "record", "name": "Tide", "fields": [{"name": "depth", "type": "int"}]})}
-
-
-@pytest.fixture(scope="module")
-def broker():
-    """It runs in this process, where mutants reach it."""
-    with LocalBroker() as broker:
-        yield broker
-
-
-@pytest.fixture
-def rest(broker):
-    broker.reset()
-    return Rest(broker.schema_registry_url)
 
 
 def test_a_schema_is_found_by_id_guid_version_and_text(rest):

@@ -4,27 +4,14 @@ import json
 import uuid
 
 import pytest
-from support.clients.schema_registry import Rest, avro
+from support.clients.schema_registry import avro
 
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.testing.nodes.local_broker import LocalBroker
 
 VERSIONS = "/subjects/s/versions"
 IMPORT = {"mode": "IMPORT"}
 RULES = {"domainRules": [{"name": "positive", "kind": "CONDITION", "mode": "WRITE", "type": "CEL", "expr": "true"}]}
 USER = {"schema": '["null", "Port"]', "references": [{"name": "Port", "subject": "port", "version": 1}]}
-
-
-@pytest.fixture(scope="module")
-def broker():
-    with LocalBroker() as broker:
-        yield broker
-
-
-@pytest.fixture
-def rest(broker):
-    broker.reset()
-    return Rest(broker.schema_registry_url)
 
 
 def protobuf(text, **more):
@@ -322,3 +309,78 @@ def test_entering_import_keeps_the_deleted_versions_that_an_outsider_needs_indir
 
     rest.ok("PUT", "/mode/:.c:", IMPORT)
     assert rest.get("/subjects?deleted=true") == [":.c:harbor", ":.c:port", "outsider"]
+
+
+def test_a_version_that_is_referred_to_is_deleted_only_after_its_referrer_and_in_the_same_way(rest):
+    rest.register("port", avro(name="Port"))
+    rest.register("port", avro("a", name="Port"))
+    user = rest.register("s", {**USER, "references": [{"name": "Port", "subject": "port", "version": 2}]})
+    assert f"the ids [{user}]" in rest.send("DELETE", "/subjects/port")[1]["message"]
+
+    rest.ok("DELETE", f"{VERSIONS}/1")
+    rest.ok("DELETE", "/subjects/port/versions/2")
+    assert rest.ok("DELETE", "/subjects/port") == [1]
+    assert rest.refusal("DELETE", "/subjects/port/versions/2?permanent=true") == 42206
+
+    rest.ok("DELETE", f"{VERSIONS}/1?permanent=true")
+    assert rest.ok("DELETE", "/subjects/port/versions/2?permanent=true") == 2
+
+
+def test_a_subject_that_refers_only_to_itself_can_be_deleted(rest):
+    rest.ok("PUT", "/config/port", {"compatibility": "NONE"})
+    rest.register("port", avro(name="Port"))
+    rest.register("port", USER)
+    assert rest.refusal("DELETE", "/subjects/port/versions/1") == 42206
+
+    rest.purge("port")
+    assert rest.get("/subjects?deleted=true") == []
+
+
+def test_a_deleted_version_keeps_all_that_describes_it(rest):
+    rest.ok("PUT", "/mode", IMPORT)
+    rest.register("port", avro(name="Port", id=1))
+    described = {"guid": str(uuid.UUID(int=1)), "metadata": {"properties": {"a": "b"}}, "ruleSet": RULES}
+    before = rest.ok("POST", VERSIONS, {**USER, **described, "id": 2, "version": 5})
+
+    rest.ok("DELETE", f"{VERSIONS}/5")
+    assert rest.get(f"{VERSIONS}/5?deleted=true") == before | {"deleted": True}
+
+
+def test_deleting_a_version_that_does_not_exist_says_what_is_missing(rest):
+    assert rest.refusal("DELETE", f"{VERSIONS}/1") == 40401
+    rest.register("s", avro())
+    assert rest.refusal("DELETE", f"{VERSIONS}/2") == 40402
+
+    rest.ok("DELETE", "/subjects/s")
+    assert rest.refusal("DELETE", f"{VERSIONS}/latest") == 40401
+
+
+def test_deleting_a_schema_from_one_subject_leaves_it_to_the_others(rest):
+    first = rest.ok("POST", VERSIONS, avro())
+    rest.register("t", avro())
+
+    rest.purge("s")
+    assert rest.get(f"/schemas/ids/{first['id']}") == rest.get(f"/schemas/guids/{first['guid']}")
+    assert rest.register("u", avro()) == first["id"]
+
+
+def test_entering_import_spares_other_subjects_and_removes_nothing_if_it_is_forced_or_no_change(rest):
+    for subject in ("s", "forced", "locked", "other"):
+        rest.register(subject, avro())
+        rest.ok("DELETE", f"/subjects/{subject}")
+
+    rest.ok("PUT", "/mode/locked", {"mode": "READONLY"})
+    rest.ok("PUT", "/mode/forced?force=true", IMPORT)
+    rest.ok("PUT", "/mode/forced", IMPORT)
+    rest.ok("PUT", "/mode/s", IMPORT)
+    assert rest.get("/subjects?deleted=true") == ["forced", "locked", "other"]
+
+
+def test_one_live_version_among_deleted_ones_keeps_a_context_out_of_import(rest):
+    for subject in (":.c:deleted", ":.c:live"):
+        rest.register(subject, avro())
+    rest.ok("DELETE", "/subjects/:.c:deleted")
+
+    assert rest.refusal("PUT", "/mode/:.c:", IMPORT) == 42205
+    assert rest.ok("PUT", "/mode", IMPORT) == IMPORT
+    assert rest.get("/subjects?deleted=true") == [":.c:deleted", ":.c:live"]

@@ -10,7 +10,7 @@ from support.waiting import until
 from support.wire.wire_sharer import ACCEPT, FOREVER_MS, Sharer, acquired, configure, parts_of, share_group, waiting
 
 from walrusmq import Admin
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, NotLeaderOrFollower
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 OK = ErrorCode.NONE
@@ -92,12 +92,12 @@ async def test_a_member_that_takes_a_dropped_partition_again_is_its_member_again
 
 async def test_a_dropped_partition_is_kept_for_as_many_acknowledgements_as_it_takes(node):
     await put([node], "t", b"0", b"1", b"2")
-    async with await Sharer.at(node) as a:
+    async with await Sharer.at(node, partitions=BOTH) as a:
         await a.take(3)
         await a.fetch(**dropping(node, 0))
 
         assert [await a.acknowledge((offset, offset, ACCEPT)) for offset in range(3)] == [OK] * 3
-        await until(lambda: not members_by_partition(node))
+        await until(lambda: members_by_partition(node) == {1: 1})
 
 
 async def test_a_partition_can_be_dropped_while_its_state_is_loading(node, monkeypatch):
@@ -123,9 +123,9 @@ async def test_a_partition_can_be_dropped_while_its_state_is_loading(node, monke
 
 async def test_the_end_of_a_session_ends_its_fetch_on_another_connection(node):
     async with await Sharer.at(node) as opener, await Sharer.at(node) as other:
-        await opener.fetch()
-        fetching = asyncio.create_task(other.fetch(share_session_epoch=1, max_wait_ms=FOREVER_MS))
-        await until(lambda: waiting(node))
+        await opener.fetch(topics=[])
+        fetching = asyncio.create_task(other.fetch(topics=[], share_session_epoch=1, max_wait_ms=FOREVER_MS))
+        await until(lambda: node.services.fetches.waiting)
 
         await hang_up(node, opener)
         assert acquired(await fetching) == []
@@ -211,3 +211,30 @@ async def test_a_deleted_topic_ends_the_wait_for_it(node):
         assert all(part.error_code for part in parts_of(await fetching))
         assert [part.error_code for part in parts_of(await a.fetch())] == [ErrorCode.UNKNOWN_TOPIC_ID]
         assert await a.acknowledge((0, 0, ACCEPT)) == ErrorCode.UNKNOWN_TOPIC_ID
+
+
+async def test_a_fetch_that_outlasts_its_session_joins_no_queue(node):
+    async with await Sharer.at(node) as a:
+        await a.fetch(topics=[])
+        session = node.services.shares().sessions.find("g", "a")
+        await a.close()
+
+    with pytest.raises(NotLeaderOrFollower):
+        node.services.shares().queue(session, (node.image.topics_by_name["t"].id, 0))
+
+
+async def test_a_stop_closes_a_queue_that_is_still_loading(node, monkeypatch):
+    loads = []
+
+    async def endless_claim(*_):
+        loads.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(node.services.share_store(), "claim", endless_claim)
+    monkeypatch.setattr("walrusmq.broker.handlers.share_fetch.LOAD_WAIT_S", 0)
+    async with await Sharer.at(node) as a:
+        await a.fetch()
+    partition = node.led.get("t", 0)
+
+    await node.stop()
+    assert ([task.done() for task in loads], partition.share_groups) == ([True], 0)
