@@ -12,6 +12,7 @@ from support.waiting import until
 from walrusmq.broker.gateway import by_partition
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.link import NoResponse
+from walrusmq.broker.handlers.guards import moved
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.end_txn import EndTxnRequest
@@ -186,9 +187,11 @@ async def test_retries_are_counted_and_come_to_an_end(nodes, wire, topic, monkey
 
 
 async def test_a_former_leaders_refusal_does_not_reach_the_client(nodes, wire, topic, monkeypatch):
-    disturb(monkeypatch, move(nodes, topic))
+    first = leading(nodes, topic).node_id
+    asked = disturb(monkeypatch, move(nodes, topic))
 
     assert await end_offset(wire, topic) == 1
+    assert asked == [first, leading(nodes, topic).node_id]
 
 
 async def test_no_node_is_asked_about_a_partition_that_does_not_exist(wire, topic, monkeypatch):
@@ -221,6 +224,25 @@ async def test_a_lost_commit_waits_for_its_coordinators_successor(nodes, wire, t
 
     assert await commit(wire, topic) in ("NONE", "COORDINATOR_LOAD_IN_PROGRESS")
     assert asked == [coordinator, leading(nodes, OFFSETS_TOPIC).node_id]
+
+
+async def test_a_commit_that_a_former_coordinator_refuses_is_repeated_however_long_that_takes(
+    nodes, wire, topic, coordinator, monkeypatch
+):
+    monkeypatch.setattr(moved, "COMMIT_TIMEOUT_S", 0)
+    asked = disturb(monkeypatch, move(nodes, OFFSETS_TOPIC))
+
+    assert await commit(wire, topic) in ("NONE", "COORDINATOR_LOAD_IN_PROGRESS")
+    assert asked == [coordinator, leading(nodes, OFFSETS_TOPIC).node_id]
+
+
+async def test_a_refusal_that_no_move_explains_is_not_repeated(wire, topic, coordinator, monkeypatch, unsliced):
+    refused = OffsetCommitResponsePartition(error_code=ErrorCode.NOT_COORDINATOR)
+    response = OffsetCommitResponse(topics=[OffsetCommitResponseTopic(name=topic, partitions=[refused])])
+    asked = disturb(monkeypatch, loss(response))
+
+    assert await commit(wire, topic) == "NOT_COORDINATOR"
+    assert asked == [coordinator]
 
 
 async def test_a_lost_commit_is_not_repeated_at_the_same_coordinator(wire, topic, coordinator, monkeypatch):

@@ -3,6 +3,7 @@
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import put
+from support.waiting import until
 from support.wire.wire_sharer import ACCEPT, GROUP, Sharer, parts_of, share_group
 
 from walrusmq.protocol.errors import ErrorCode
@@ -36,3 +37,15 @@ async def test_a_session_that_the_leader_has_lost_is_opened_again(node):
         (refused,) = parts_of(await member.fetch())
         assert refused.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert await member.take(1) == [(0, b"0", 2)]
+
+
+async def test_the_limit_on_sessions_applies_and_a_closed_connection_makes_room(node, monkeypatch):
+    monkeypatch.setattr(node.settings, "group_share_max_share_sessions", 1)
+
+    async with await Sharer.at(node, "b", gateway=True) as second:
+        async with await Sharer.at(node, gateway=True) as first:
+            await first.take(1)
+            assert (await second.fetch()).error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
+
+        await until(lambda: not node.services.shares().sessions)
+        assert await second.take(1) == [(0, b"0", 2)]

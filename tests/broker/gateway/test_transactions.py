@@ -91,6 +91,19 @@ async def test_an_end_whose_client_has_hung_up_is_dropped(tmp_path: Path, monkey
         assert await producer.route.committed("t") == []
 
 
+async def test_an_end_on_a_connection_that_its_producer_has_given_up_is_dropped(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, 1, **SETTINGS) as nodes, await Wire.through(nodes[1]) as old:
+        await nodes.create()
+        await old.ask(ApiVersionsRequest(), 0)
+        producer = await WireProducer(Route(nodes.values(), through=nodes[1])).init()
+        await producer.put("t", b"aborted")
+
+        old.send(producer.ending(commits=True), 3)
+        assert await old.is_closed_by_peer()
+        await producer.end(commits=False)
+        assert await producer.route.committed("t") == []
+
+
 async def test_a_stock_client_commits_records_and_offsets_through_the_gateway(tmp_path: Path) -> None:
     def transact(address: str) -> tuple[list[bytes], int]:
         usual = {"bootstrap.servers": address, "log_level": 0}
