@@ -85,6 +85,7 @@ async def test_a_request_follows_its_coordinator_through_a_crash(gateway, messag
         gateway.after(300, gateway.lead, topic, 1, 1)
         return HANG_UP
 
+    gateway.delete(TRANSACTIONS_TOPIC if topic == OFFSETS_TOPIC else OFFSETS_TOPIC)
     gateway.script(coordinator, die)
 
     assert await gateway.ask(message, version) == response_to(message)
@@ -331,10 +332,21 @@ async def test_a_node_gets_the_clients_version_id_and_options(gateway):
 
 
 @with_scripted_nodes
-async def test_nodes_are_asked_at_the_same_time(gateway):
+async def test_a_group_that_is_named_twice_has_two_results(gateway):
+    gateway.refusing.add(2)
+
+    assert [each.group_id for each in (await gateway.ask(new("DescribeGroups", groups=["a", "a"]))).groups] == [
+        "a",
+        "a",
+    ]
+
+
+@pytest.mark.parametrize("groups", ["ab", "abc"])
+@with_scripted_nodes
+async def test_nodes_are_asked_at_the_same_time(gateway, groups):
     gateway.serve = lambda asked: asyncio.sleep(0.1, response_to(asked.request))
 
-    await gateway.ask(new("DescribeGroups", groups=list("abc")))
+    await gateway.ask(new("DescribeGroups", groups=list(groups)))
     assert now_ms() == 100
 
 

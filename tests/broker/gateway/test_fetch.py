@@ -1,8 +1,12 @@
 """A forwarded fetch: what each leader is asked, how long it waits, and what happens when a leader moves or dies."""
 
+import weakref
+from array import array
+
 import pytest
 from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, limits, now_ms, with_scripted_nodes
 
+from walrusmq.broker.gateway import link
 from walrusmq.broker.gateway.fetch import ERROR_WAIT_MS, MAX_RESPONSE_BYTES, SLICE_BYTES, encode_in_slices
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
 from walrusmq.protocol.errors import ErrorCode
@@ -302,6 +306,7 @@ async def test_only_the_first_batch_may_exceed_the_limit(gateway, written, retur
     response = await gateway.ask(request_for(0, 1, 2, max_bytes=100), 12)
 
     assert sizes_in(response) == returned
+    assert gateway.forwarder.response_memory.used_bytes == 0  # short responses aren't counted
     assert [data.aborted_transactions for data in parts_of(response)] == [aborted if size else [] for size in returned]
 
 
@@ -317,14 +322,19 @@ async def test_dropped_records_hold_no_memory_and_a_null_list_of_aborts_stays_nu
 
 
 @with_scripted_nodes
-async def test_records_that_are_too_few_hold_no_memory_during_the_wait_and_count_once_after_it(gateway):
-    memory, used_bytes = gateway.forwarder.response_memory, []
+async def test_records_that_are_too_few_hold_no_memory_during_the_wait_and_count_once_after_it(gateway, monkeypatch):
+    def allocate(size_bytes):
+        buffers.append(weakref.ref(buffer := array("B", bytes(size_bytes))))
+        return buffer
+
+    memory, buffers, used = gateway.forwarder.response_memory, [], []
+    monkeypatch.setattr(link, "_allocate", allocate)
     gateway.write(0, 100_000)
-    gateway.after(100, lambda: used_bytes.append(memory.used_bytes))
+    gateway.after(100, lambda: used.extend([memory.used_bytes, [each() is None for each in buffers]]))
     gateway.after(300, gateway.write, 1, 200_000)
 
     assert await fetch(gateway, 0, 1, min_bytes=200_000) == [100_000, 200_000]
-    assert used_bytes == [0]
+    assert used == [0, [True]]
     assert 300_000 < memory.used_bytes < 301_000
 
 

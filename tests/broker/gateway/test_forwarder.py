@@ -16,6 +16,8 @@ from walrusmq.broker.gateway import upstreams
 from walrusmq.metrics import catalogue
 from walrusmq.protocol.errors import ErrorCode, NotLeaderOrFollower
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
+from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -44,6 +46,22 @@ async def test_a_clients_links_are_closed_with_its_connection(nodes, connect):
         assert len(nodes[1].listener.connections) == 1
 
     await until(lambda: not nodes[1].listener.connections)
+
+
+async def test_a_former_leader_without_files_for_more_links_sends_new_clients_to_the_leader(nodes):
+    reads, limits = nodes[0].services.reads(), nodes[0].listener.limits
+    latest = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition()])])
+    producers = DescribeProducersRequest(topics=[TopicRequest(name="t", partition_indexes=[0])])
+    await until(lambda: not reads.clients)
+    reads.change_limits(replace(limits, connections_for_files=1))
+
+    try:
+        async with await Wire.to(nodes[0]) as first, await Wire.to(nodes[0]) as second:
+            for asked in ((fetch("t", 0), 12), (latest, 7), (producers, 0)):
+                codes = [only_partition(await wire.ask(*asked)).error_code for wire in (first, second)]
+                assert codes == [0, ErrorCode.NOT_LEADER_OR_FOLLOWER]
+    finally:
+        reads.change_limits(limits)
 
 
 async def test_a_former_leader_gives_up_on_a_silent_leader(nodes, monkeypatch):
@@ -98,7 +116,7 @@ async def test_the_gateway_takes_only_as_many_clients_as_it_has_files_for_their_
         node.gateway.change_limits(replace(node.listener.limits, connections_for_files=6))
 
         async with await Wire.through(node) as first:
-            await first.ask(ApiVersionsRequest(), 0)
+            await until(lambda: node.gateway.connections)
             async with await Wire.through(node) as second:
                 await second.ask(ApiVersionsRequest(), 0)
                 assert await first.is_closed_by_peer()

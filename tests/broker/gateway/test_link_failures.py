@@ -3,7 +3,15 @@
 import asyncio
 
 import pytest
-from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, limits, now_ms, response_to, with_scripted_nodes
+from support.nodes.scripted_gateway import (
+    HANG_UP,
+    ScriptedGateway,
+    limits,
+    logged,
+    now_ms,
+    response_to,
+    with_scripted_nodes,
+)
 
 import walrusmq
 from walrusmq.broker.gateway import context as gateway_context
@@ -105,7 +113,7 @@ async def test_failed_requests_are_counted_and_logged_once_a_second_but_idle_lin
     upstream = gateway.forwarder.upstreams.by_id[2]
     line = "can't forward clients' requests to the client port of node 2: connection refused"
     assert (upstream.forwarded, upstream.failures) == (4, 3)
-    assert caplog.messages == [line, f"{line} (1 similar lines suppressed)"]
+    assert logged(caplog) == [line, f"{line} (1 similar lines suppressed)"]
 
 
 @with_scripted_nodes

@@ -54,6 +54,10 @@ class Leaders(ScriptedGateway):
 
     async def _serve(self, asked):
         request, line = asked.request, asked.line
+        assert {topic.topic_id for topic in (*request.topics, *getattr(request, "forgotten_topics_data", ()))} <= {
+            TOPIC_ID
+        }
+
         epoch = request.share_session_epoch
         if epoch == 0:
             self._sessions[line] = Session(epoch=0)
@@ -73,9 +77,10 @@ class Leaders(ScriptedGateway):
 
         session.partitions |= {index for (_, index), _ in entries_of(request)}
         session.partitions -= {index for topic in request.forgotten_topics_data for index in topic.partitions}
-        await line.hold(asked, lambda: request.max_records and any(self.available[at] for at in session.partitions))
         found = {index: fetch_result(index) for index in indexes}
-        found |= self._acquire(session, 0 if epoch == -1 else request.max_records)
+        if epoch != -1:
+            await line.hold(asked, lambda: request.max_records and any(self.available[at] for at in session.partitions))
+            found |= self._acquire(session, request.max_records)
         return fetch_response(*found.values())
 
     def _acquire(self, session, left):
@@ -174,6 +179,7 @@ with_either_api = pytest.mark.parametrize("how", ["ShareFetch", "ShareAcknowledg
 async def test_each_leader_has_a_session_with_its_own_partitions_and_hears_only_of_changes(gateway, member):
     opened = await member.fetch(0, 1)
     assert [part.partition_index for part in parts_of(opened)] == [0, 1]
+    assert [topic.topic_id for topic in opened.responses] == [TOPIC_ID]
     assert gateway.sessions() == {1: {0}, 2: {1}}
 
     assert parts_of(await member.fetch(2, 3, forgets=[1])) == []
@@ -234,6 +240,16 @@ async def test_the_last_records_of_a_forgotten_partition_can_be_acknowledged(gat
 
 
 @with_scripted_nodes
+async def test_one_fetch_can_add_a_partition_again_acknowledge_its_records_and_get_more(gateway, member):
+    await member.fetch(0, 1)
+    await member.fetch(forgets=[1])
+    gateway.write(1)
+
+    assert counts_in(await member.fetch(accepts=[1])) == {1: 1}
+    assert gateway.acknowledged == [(2, 1, 7)]
+
+
+@with_scripted_nodes
 async def test_a_renewal_goes_only_to_its_leader_and_changes_no_session(gateway, member):
     await member.fetch(0, 1, 3)
     gateway.asked.clear()
@@ -257,6 +273,15 @@ async def test_closing_acknowledges_and_ends_every_leaders_session(gateway, memb
 
     refused = await member.acknowledge(1, share_session_epoch=2)
     assert (refused.error_code, bool(refused.error_message)) == (ErrorCode.SHARE_SESSION_NOT_FOUND, True)
+
+
+@with_scripted_nodes
+async def test_a_closing_fetch_does_not_wait_and_also_ends_sessions_without_partitions(gateway, member):
+    await member.fetch(0, 1)
+    await member.fetch(forgets=[1])
+    await member.fetch(share_session_epoch=-1, max_wait_ms=WAIT_MS)
+
+    assert (gateway.sessions(), now_ms()) == ({}, 0)
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
@@ -431,6 +456,7 @@ async def test_a_later_answer_without_news_does_not_hide_the_records_of_an_earli
     [
         ({"max_wait_ms": WAIT_MS}, WAIT_MS),
         ({"max_wait_ms": 2 * MAX_WAIT_MS}, MAX_WAIT_MS),
+        ({"max_wait_ms": WAIT_MS, "max_records": 2, "share_acquire_mode": RECORD_LIMIT}, WAIT_MS),
         ({"max_wait_ms": WAIT_MS, "min_bytes": 0}, 0),
         ({"max_wait_ms": WAIT_MS, "max_records": 0}, 0),
         ({"max_wait_ms": WAIT_MS, "max_records": 0, "share_acquire_mode": RECORD_LIMIT}, 0),
@@ -457,8 +483,9 @@ async def test_a_session_without_partitions_waits_for_a_second_at_most(gateway, 
 async def test_an_error_of_the_gateway_comes_after_a_pause(gateway, member, indexes, error, max_wait_ms, waited_ms):
     gateway.refusing.add(2)
 
-    assert errors_in(await member.fetch(*indexes, max_wait_ms=max_wait_ms)) == {indexes[-1]: error}
-    assert now_ms() == waited_ms
+    for count in (1, 2):
+        assert errors_in(await member.fetch(*indexes, max_wait_ms=max_wait_ms)) == {indexes[-1]: error}
+        assert now_ms() == count * waited_ms
 
 
 @with_scripted_nodes
@@ -496,6 +523,7 @@ async def test_the_leaders_share_the_records_and_take_turns_with_the_remainder(g
 @pytest.mark.parametrize(("max_records", "each"), [(1, 1), (0, 0), (-5, 0)])
 @with_scripted_nodes
 async def test_without_a_strict_limit_each_leader_may_give_a_record(gateway, member, max_records, each):
+    gateway.write(0)
     await member.fetch(0, 1, 2, max_records=max_records)
 
     assert gateway.take_requests("max_records") == [(1, each), (2, each), (3, each)]
@@ -513,6 +541,14 @@ async def test_the_leaders_share_the_lowest_limit_on_bytes(gateway, member, max_
 
     await member.fetch(forgets=[2], max_bytes=max_bytes)
     assert gateway.take_requests("max_bytes")[:2] == [(1, each_bytes), (2, each_bytes)]
+
+
+@with_scripted_nodes
+async def test_a_single_leader_gets_the_whole_limits_and_the_members_options(gateway, member):
+    fields = {"max_bytes": 6000, "max_records": 40, "batch_size": 10, "share_acquire_mode": RECORD_LIMIT}
+    await member.fetch(1, 3, **fields)
+
+    assert gateway.take_requests("group_id", "member_id", *fields) == [(2, "g", "a", *fields.values())]
 
 
 def strictly(max_records, max_wait_ms=WAIT_MS):
@@ -559,6 +595,7 @@ async def test_a_strict_fetch_delivers_acknowledgements_to_leaders_whose_turn_it
 
     assert sum(counts_in(await member.fetch(accepts=[0, 1, 2], **strictly(1))).values()) == 1
     assert sorted(gateway.acknowledged) == [(1, 0, 7), (2, 1, 7), (3, 2, 7)]
+    assert len(gateway.asked) == 2 * 3
 
 
 @with_scripted_nodes
@@ -576,6 +613,7 @@ async def test_a_second_answer_of_a_leader_does_not_hide_its_failed_acknowledgem
 
     response = await member.fetch(accepts=[0], **strictly(1))
     assert (counts_in(response), errors_in(response, "acknowledge_error_code")) == ({0: 1}, {0: "REQUEST_TIMED_OUT"})
+    assert gateway.acknowledged == []
 
 
 @with_scripted_nodes

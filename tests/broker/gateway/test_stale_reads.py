@@ -10,6 +10,7 @@ from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, limits, now
 from walrusmq.broker.gateway.stale_reads import StaleReads
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import plan_fetch
+from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import list_offsets
@@ -64,6 +65,16 @@ async def test_the_leader_checks_for_a_truncation_only_if_there_may_be_one(gatew
 
     assert (await read(gateway, context, current_leader_epoch=1, last_fetched_epoch=last_fetched)).records == RECORDS
     assert gateway.asked[0].request.topics[0].partitions[0].last_fetched_epoch == forwarded
+
+
+@with_scripted_nodes
+async def test_forwarded_records_count_towards_a_redirect(gateway, context, monkeypatch):
+    counted = []
+    monkeypatch.setattr(ForwardedRate, "add", lambda rate, size_bytes, now_s: counted.append(size_bytes))
+    gateway.serve = records
+
+    await read(gateway, context)
+    assert counted == [len(RECORDS)]
 
 
 @with_scripted_nodes

@@ -3,7 +3,15 @@
 import asyncio
 
 import pytest
-from support.nodes.scripted_gateway import HANG_UP, PORT, ScriptedGateway, now_ms, response_to, with_scripted_nodes
+from support.nodes.scripted_gateway import (
+    HANG_UP,
+    PORT,
+    ScriptedGateway,
+    logged,
+    now_ms,
+    response_to,
+    with_scripted_nodes,
+)
 
 from walrusmq.broker.gateway.forwarder import Forwarder
 from walrusmq.broker.gateway.link import NoResponse
@@ -56,7 +64,7 @@ async def test_all_requests_fail_as_soon_as_their_node_is_declared_dead(gateway,
     assert await asyncio.gather(ask(gateway, 2), ask(gateway, 2)) == [failure("it is down", was_sent=True)] * 2
     assert now_ms() == 100
     assert gateway.forwarder.upstreams.by_id[2].failures == 1
-    assert caplog.messages == ["can't forward clients' requests to the client port of node 2: it is down"]
+    assert logged(caplog) == ["can't forward clients' requests to the client port of node 2: it is down"]
 
 
 @with_scripted_nodes
@@ -84,7 +92,7 @@ async def test_idle_links_to_a_dead_node_are_closed_without_a_warning(gateway, c
     await asyncio.sleep(2 * SILENCE_S)
 
     assert [line.node_id for line in gateway.open_lines()] == [3]
-    assert (len(gateway.lines), caplog.messages) == (2, [])
+    assert (len(gateway.lines), logged(caplog)) == (2, [])
 
 
 @with_scripted_nodes

@@ -51,6 +51,11 @@ def now_ms() -> int:
     return round(asyncio.get_running_loop().time() * 1000)
 
 
+def logged(caplog: Any) -> list[str]:
+    """The gateway's lines in the log."""
+    return [record.getMessage() for record in caplog.records if record.name == "walrusmq.gateway"]
+
+
 def limits(buffered_bytes: int = 1 << 28, files: int | None = None) -> ConnectionLimits:
     return ConnectionLimits(1000, files, 1000, 600_000, 100, 1 << 20, buffered_bytes)
 
@@ -71,6 +76,7 @@ def with_scripted_nodes(test: Any) -> Any:
     @functools.wraps(test)
     async def run(**fixtures: Any) -> None:
         gateway = fixtures["gateway"]
+        asyncio.get_running_loop()._clock_resolution = 1e-9  # on Windows, timers would fire up to 16 ms early
         with patch("walrusmq.broker.gateway.link.dial", lambda *arguments: gateway.dial(*arguments)):
             gateway.forwarder.start()
             await asyncio.sleep(0)
