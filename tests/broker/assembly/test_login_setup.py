@@ -4,6 +4,7 @@ import stat
 from dataclasses import asdict
 
 import pytest
+from support.nodes.embedded import running_node
 from support.nodes.logins import Issuer, login_settings, node_with_logins
 
 from walrusmq import Acl
@@ -42,6 +43,20 @@ def test_each_setting_becomes_its_rule(tmp_path):
 def test_no_frame_limit_is_too_small_for_a_login(tmp_path):
     rules = logins.login_rules(login_settings(tmp_path, sasl_server_max_receive_size=1))
     assert rules.max_frame_bytes == logins.LEAST_FRAME_BYTES
+
+
+@pytest.mark.parametrize(
+    ("changed", "enabled"), [("OAUTHBEARER,SCRAM-SHA-256", "SCRAM-SHA-256"), ("OAUTHBEARER", "PLAIN")]
+)
+def test_a_node_without_keys_offers_no_tokens_and_never_nothing(tmp_path, changed, enabled):
+    settings = login_settings(tmp_path, sasl_enabled_mechanisms="PLAIN")
+    settings.change({}, {"sasl.enabled.mechanisms": changed})
+    assert logins.login_rules(settings).mechanisms == (enabled,)
+
+
+async def test_a_node_without_logins_ignores_their_mechanisms(tmp_path):
+    async with running_node(tmp_path, fsync="never", sasl_enabled_mechanisms="GSSAPI") as node:
+        assert node.services.logins is None
 
 
 async def test_tokens_can_be_switched_off_and_on_again_at_run_time(tmp_path):

@@ -9,6 +9,7 @@ from walrusmq.protocol.messages.describe_cluster import Exposure
 ANYWHERE = "0.0.0.0:9"
 LOGINS = {"listeners": f"SASL_PLAINTEXT://{ANYWHERE}"}
 CERTIFICATES = {"listeners": f"SSL://{ANYWHERE}", "ssl.client.auth": "required"}
+BOTH = {"listeners": f"SASL_SSL://{ANYWHERE}", "listener.name.sasl_ssl.ssl.client.auth": "required"}
 ACLS = {"authorizer": "standard"}
 HTTPS = {"http.security.protocol": "SSL"}
 OPEN_HTTP = {HTTP: "0.0.0.0:8"}
@@ -41,6 +42,10 @@ def ports(given, *, needs_secret=True):
             CERTIFICATES | OPEN_HTTP | HTTPS, HTTP,
             "anybody who reaches it, to the node's own metrics; to all else whoever has a certificate", NETWORK, True,
         ),
+        (CERTIFICATES | OPEN_HTTP | BOTH, HTTP, NOBODY, NONE, False),
+        (CERTIFICATES | OPEN_HTTP | BOTH | HTTPS, HTTP, "whoever has a certificate and a login", NONE, False),
+        (LOGINS, HTTP, "whoever has a login", NONE, False),
+        (LOGINS | {"gateway.listen": "127.0.0.1:5"}, "gateway.listen", "whoever has a login", NONE, False),
         (ACLS, REGISTRY, ANONYMOUS, NETWORK, False),
         (LOGINS, REGISTRY, "whoever has a login, without TLS", TRAFFIC, True),
         (LOGINS | HTTPS, REGISTRY, "whoever has a login", NONE, False),
@@ -71,3 +76,8 @@ def test_the_port_for_nodes_gets_advice_only_on_a_protected_node(given, needs_se
 def test_the_log_names_a_page_that_is_open_beside_certificates_by_its_real_address(caplog):
     report_open_ports(ports(CERTIFICATES | OPEN_HTTP, needs_secret=False))
     assert [line.partition(" lets in")[0] for line in caplog.messages] == ["http.listen (127.0.0.1:1234)"]
+
+
+def test_ports_that_need_a_login_get_no_warning_in_the_log_even_without_tls(caplog):
+    report_open_ports(ports(LOGINS | OPEN_HTTP))
+    assert caplog.messages == []

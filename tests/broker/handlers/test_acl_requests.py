@@ -33,6 +33,7 @@ async def create(wire, *principals):
     usual = {"resource_type": TOPIC, "resource_name": "t", "host": "*", "operation": READ, "permission_type": ALLOW}
     creations = [AclCreation(principal=principal, **usual) for principal in principals]
     response = await wire.ask(CreateAclsRequest(creations=creations), 3)
+    assert all(bool(result.error_message) == bool(result.error_code) for result in response.results)
     return [result.error_code for result in response.results]
 
 
@@ -44,6 +45,7 @@ def of(principal, operation=ANY):
 async def delete(wire, *filters):
     """For each filter, its error code or the principals of the removed rules."""
     response = await wire.ask(DeleteAclsRequest(filters=list(filters)), 3)
+    assert all(bool(each.error_message) == bool(each.error_code) for each in response.filter_results)
     return [
         each.error_code or sorted(rule.principal for rule in each.matching_acls) for each in response.filter_results
     ]

@@ -30,6 +30,7 @@ def upsertion(name, **given):
 async def altered(wire, upsertions=(), deletions=()):
     deleted = [ScramCredentialDeletion(name=name, mechanism=mechanism) for name, mechanism in deletions]
     response = await wire.ask(AlterUserScramCredentialsRequest(upsertions=list(upsertions), deletions=deleted), 0)
+    assert all(bool(each.error_message) == bool(each.error_code) for each in response.results)
     return {each.user: ErrorCode(each.error_code).name for each in response.results}
 
 

@@ -59,9 +59,12 @@ def test_any_other_rule_is_refused_with_the_reason(fields, complaint):
         check_acl(rule(**fields))
 
 
-async def test_a_denial_comes_first_and_goes_last_and_each_change_waits_for_the_other_nodes(tmp_path, monkeypatch):
+@pytest.mark.parametrize("denied", ["a", "z"])
+async def test_a_denial_comes_first_and_goes_last_and_each_change_waits_for_the_other_nodes(
+    tmp_path, monkeypatch, denied
+):
     allowing = rule()
-    denying = rule(permission=Permission.DENY)
+    denying = rule(name=denied, permission=Permission.DENY)
     steps = []
     monkeypatch.setattr(acl_changes, "ACLS_PER_COMMAND", 1)
 

@@ -121,7 +121,7 @@ def test_the_index_and_the_cache_agree_with_a_scan_of_all_rules(chance: random.R
 
 def test_cached_decisions_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(authorizer, "MAX_DECISIONS", 10)
-    world = World()
+    world = World(Acl.allow("a", READ, topic="t"))
     for number in range(25):
         world.of().allows(READ, TOPIC, str(number))
     world.of().allows(READ, TOPIC, "x" * 30_000)

@@ -11,7 +11,11 @@ from walrusmq.broker.handlers.guards.needs import guard
 from walrusmq.broker.security.acl_changes import add_acls, remove_acls
 from walrusmq.broker.security.dead_letter_acls import TOPIC_CONFIG
 from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.broker.server.handling import SHORT_ELEMENTS
+from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.records.batch import Producer
+from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
 EVERYTHING = [{"topic": "*"}, {"group": "*"}, {"transactional_id": "*"}, {"cluster": True}]
@@ -65,10 +69,15 @@ async def test_a_refused_write_opens_no_fast_path(world):
     assert [errors(await world.guest.ask(RECORD, 9)) for _ in range(3)] == [[TOPIC]] * 3
 
     await world.grant(may("write", topic="t"))
-    in_transaction = produce("t", batch_of(b"v"))
+    producer = await TransactionalProducer.started(world.admin, protocol=1)
+    assert await producer.add("t", 0) == [0]
+    batch = batch_of(b"v", producer=Producer(producer.producer_id, producer.epoch, 0), flags=TRANSACTIONAL)
+    in_transaction = produce("t", batch)
     in_transaction.transactional_id = "x"
-    assert [errors(await world.guest.ask(in_transaction, 9)) for _ in range(3)] == [[TRANSACTION]] * 3
+
+    assert [errors(await world.guest.ask(in_transaction, 9)) for _ in range(4)] == [[TRANSACTION]] * 4
     assert end_offset(world) == 0
+    assert world.node.metrics.request_errors[RECORD.SCHEMA.api_key, TRANSACTION] == 4
 
 
 async def test_a_right_that_a_snapshot_removes_ends_the_fast_path(world):
@@ -103,6 +112,15 @@ async def test_refused_records_without_acks_are_counted_and_close_the_connection
     assert (end_offset(world), world.node.metrics.dropped_records) == (written, 3 - written)
 
 
+async def test_a_write_without_acks_of_which_one_part_is_refused_and_the_other_fails_closes_the_connection(world):
+    await world.grant(may("write", topic="missing"))
+    request = produce("missing", batch_of(b"v"), acks=0)
+    request.topic_data += RECORD.topic_data
+
+    world.guest.send(request, 9)
+    assert await world.guest.is_closed_by_peer()
+
+
 async def test_each_refusal_is_counted_once_as_an_error_and_drops_no_records(world):
     metrics = world.node.metrics
     await world.guest.ask(RECORD, 9)
@@ -116,8 +134,33 @@ async def test_each_refusal_is_counted_once_as_an_error_and_drops_no_records(wor
 async def test_a_long_request_needs_the_same_rights(world):
     await world.node.coordinator.leader_for("g")
     await world.grant(may("describe", group="g"))
-    response = await world.ask("DescribeGroups", 5, groups=["g", "x" * 30_000, "y" * 30_000])
-    assert errors(response) == [GROUP, GROUP]
+    response = await world.ask("DescribeGroups", 5, groups=["g", *map(str, range(SHORT_ELEMENTS))])
+    assert errors(response) == [GROUP] * SHORT_ELEMENTS
+    assert len(response.groups) == SHORT_ELEMENTS + 1
+
+
+async def test_a_large_or_long_write_needs_the_same_rights(world):
+    large = produce("t", batch_of(bytes(LARGEST_POOLED_BYTES)))
+    assert errors(await world.guest.ask(large, 9)) == [TOPIC]
+
+    await world.grant(may("write", topic="t"))
+    long = produce("secret", None)
+    long.topic_data = long.topic_data * SHORT_ELEMENTS + RECORD.topic_data
+    assert errors(await world.guest.ask(long, 9)) == [TOPIC] * SHORT_ELEMENTS
+    assert end_offset(world) == 1
+
+
+async def test_a_refusal_has_the_fields_that_clients_expect(world):
+    for version, protocol in ((6, ""), (7, None)):
+        response = await world.ask("JoinGroup", version, group_id="g", member_id="m")
+        assert (response.error_code, response.protocol_name) == (GROUP, protocol)
+
+    response = await world.ask("InitProducerId", transactional_id="x", producer_id=7, producer_epoch=1)
+    assert (response.error_code, response.producer_id, response.producer_epoch) == (TRANSACTION, -1, -1)
+    assert (await world.ask("DescribeClientQuotas")).entries is None
+
+    response = await world.guest.ask(RECORD, 9)
+    assert response.responses[0].partition_responses[0].error_message == f"{GUEST} lacks the right WRITE on this topic"
 
 
 async def test_an_unknown_topic_id_is_refused_before_the_topic_can_come(world):

@@ -11,6 +11,8 @@ from support.nodes.logins import PASSWORD, log_in, node_with_logins
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.scram import Credential
 
 IN_TIME_MS = -60_000
@@ -94,6 +96,7 @@ async def test_a_busy_node_gives_more_time_only_while_the_login_advances(connect
     wire, login = await connect()
     ring(login, BUSY_MS)
     assert not login.connection.is_closing
+    assert login.limited_ms(600_000) == pytest.approx(60_000, abs=30_000)
 
     await wire.ask(ApiVersionsRequest(), 0)
     ring(login, BUSY_MS)
@@ -113,6 +116,15 @@ async def test_a_login_is_not_closed_while_its_password_is_checked(connect, monk
     ring(login)
     may_go_on.set()
     assert (await logging_in)[-1].error_code == 0
+
+
+async def test_a_scram_login_that_stops_halfway_runs_out_of_time(connect):
+    wire, login = await connect()
+    await wire.ask(SaslHandshakeRequest(mechanism="SCRAM-SHA-256"), 1)
+    await wire.ask(SaslAuthenticateRequest(auth_bytes=b"n,,n=ada,r=x"), 2)
+
+    ring(login)
+    assert login.connection.is_closing
 
 
 async def test_a_session_has_no_timer_until_it_has_a_lifetime_and_stays_open_when_it_expires(connect):

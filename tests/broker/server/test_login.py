@@ -109,6 +109,7 @@ async def test_steps_out_of_turn_get_kafkas_errors(node, tmp_path):
             assert tuple(getattr(last, "mechanisms", PASSWORD_MECHANISMS)) == PASSWORD_MECHANISMS
     async with running_node(tmp_path / "open") as without_logins, await Wire.to(without_logins) as wire:
         assert {(await wire.ask(each, 1)).error_code for each in (handshake, step)} == {ErrorCode.ILLEGAL_SASL_STATE}
+        assert (await wire.ask(handshake, 0)).error_code == ErrorCode.ILLEGAL_SASL_STATE
         assert await is_served(wire)
 
 

@@ -12,6 +12,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker.assembly.logins import login_rules
 from walrusmq.broker.metadata.users import Users
 from walrusmq.broker.monitoring.node_metrics import new_metrics
+from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.server import logins as logins_module
 from walrusmq.broker.server.logins import FAILURE_BURST, FAILURES_PER_S, OTHER_HALF_S, Logins, TooManyLogins
 from walrusmq.broker.server.mechanisms import Refused, ScramExchange
@@ -150,6 +151,31 @@ async def test_the_password_of_a_client_that_has_left_is_not_hashed(logins, hash
     assert not await first
     assert await gets_in(logins, "right")
     assert hashing.passwords == ["first", "right"]
+
+
+async def test_addresses_take_turns_and_many_logins_with_one_password_hash_it_once(logins, monkeypatch):
+    hashed, turns, has_password = [], threading.Semaphore(0), Credential.has_password
+
+    def in_turn(credential, password):
+        if credential.mechanism is SHA_256:
+            hashed.append(password)
+            turns.acquire(timeout=PATIENCE_S)
+        return has_password(credential, password)
+
+    monkeypatch.setattr(Credential, "has_password", in_turn)
+    logins._queued = FairBudget(100)
+    guesses = asyncio.gather(*(gets_in(logins, "wrong", host="guesser") for _ in range(6)))
+    first, second = (asyncio.create_task(gets_in(logins, "right")) for _ in range(2))
+
+    for count in range(1, 8):
+        await until(lambda: len(hashed) == count)  # noqa: B023
+        if "right" in hashed[:-1]:
+            assert await first
+        turns.release()
+
+    assert hashed.index("right") <= 2
+    await until(second.done)
+    assert (second.result(), any(await guesses), hashed.count("right")) == (True, False, 1)
 
 
 async def test_a_stop_waits_for_the_checks_that_have_begun_and_ends_the_thread(logins, hashing):

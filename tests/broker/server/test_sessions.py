@@ -13,6 +13,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq import Acl
 from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.security.acl_changes import add_acls
+from walrusmq.broker.server.handling import SHORT_ELEMENTS
 from walrusmq.broker.server.login import MAX_REQUESTS_BEFORE_LOGIN, MAX_SESSION_MS, SMALL_FRAME_BYTES
 from walrusmq.broker.server.logins import TooManyLogins
 from walrusmq.protocol.errors import ErrorCode
@@ -138,8 +139,8 @@ async def test_neither_a_short_nor_a_long_fetch_waits_beyond_its_session(connect
     wire.login._timer.cancel()  # the session stays in its last millisecond, however slow the request is
 
     request = fetch("t", 0, max_wait_ms=HOUR_MS)
-    for rack in ("", "r" * 30_000):
-        request.rack_id = rack
+    for count in (1, SHORT_ELEMENTS):
+        request.topics[0].partitions *= count
         assert not (await wire.ask(request, 12)).responses[0].partitions[0].records
 
 
@@ -252,6 +253,29 @@ async def test_a_change_of_the_acls_does_not_disturb_a_login_with_bare_messages(
     wire.writer.write(len(AS_ADA.auth_bytes).to_bytes(4) + AS_ADA.auth_bytes)
     assert await wire.receive_frame() == b""
     assert await is_served(wire)
+
+
+async def test_a_frame_that_is_too_short_for_a_request_is_refused_after_bare_messages_too(connect):
+    wire = await connect()
+    await wire.ask(PLAIN_HANDSHAKE, 0)
+    wire.writer.write(len(AS_ADA.auth_bytes).to_bytes(4) + AS_ADA.auth_bytes)
+    await wire.receive_frame()
+    other = await connect()
+    await other.ask(PLAIN_HANDSHAKE, 1)
+
+    for each in (wire, other):
+        each.writer.write((1).to_bytes(4))
+        assert await each.is_closed_by_peer()
+
+
+async def test_a_client_cannot_pile_up_requests_behind_its_login(node, connect, caplog):
+    change(node, max_frame_bytes=1024)
+    wire = await connect()
+    await wire.ask(PLAIN_HANDSHAKE, 1)
+
+    wire.writer.write(wire.frame(AS_ADA, 2) + wire.frame(METADATA, 12) * 200)
+    assert await wire.is_closed_by_peer()
+    assert "more than 2048 bytes before a login" in caplog.text
 
 
 async def test_nothing_is_kept_of_a_connection_that_has_closed(node, connect, monkeypatch):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import json
+import socket
 import time
 from base64 import urlsafe_b64encode
 from contextlib import asynccontextmanager
@@ -13,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from support.nodes.embedded import Wire
 from support.nodes.logins import Issuer, log_in, login_settings, node_with_logins
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.assembly.logins import login_rules
 from walrusmq.broker.node import Node
@@ -172,11 +173,23 @@ async def test_a_node_starts_without_its_issuer_and_takes_the_keys_later(issuer,
     monkeypatch.setattr(tokens, "MAX_KEY_SET_BYTES", len(issuer.key_set))
     monkeypatch.setattr(tokens, "URL_PAUSE_S", 0)
     responses = [answer.replace("KEYS", issuer.key_set)]
-    async with serving(responses) as (url, _):
+    async with serving(responses) as (url, requests):
         given = issuer.settings() | {"sasl_oauthbearer_jwks_endpoint_url": url}
         async with node_with_logins(tmp_path / "data", **given) as node:
+            await until(lambda: requests)
             with pytest.raises(SaslAuthenticationFailed):
                 await node.services.logins.check_token(issuer.token(), "here")
 
             responses.append("HTTP/1.0 200 OK\r\n\r\n" + issuer.key_set)
             assert await node.services.logins.check_token(issuer.token(), "here") == "User:ada"
+
+
+async def test_an_issuer_that_never_answers_is_given_up_so_that_it_can_be_asked_again(issuer, tmp_path, monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+    monkeypatch.setattr(tokens, "LOAD_TIMEOUT_S", 0.01)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        given = {"sasl_oauthbearer_jwks_endpoint_url": f"http://127.0.0.1:{silent.getsockname()[1]}/keys"}
+        keys = tokens.IssuerKeys(login_rules(login_settings(tmp_path, **issuer.settings() | given)).tokens)
+
+        with pytest.raises(OSError, match="timed out"):
+            await asyncio.wait_for(asyncio.to_thread(keys.load), PATIENCE_S)
