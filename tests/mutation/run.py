@@ -138,13 +138,22 @@ def last_code_in(code):
     return [each for each in code.co_consts if isinstance(each, CodeType)][-1]
 
 
+def code_of(mutant):
+    """The new code needs the old one's free variables, even if it has lost its only ``super()``."""
+    source = mutant.source
+    if "__class__" in mutant.function.__code__.co_freevars:
+        source += "    if False: __class__\n"
+
+    in_class = "class Mutated:\n" + textwrap.indent(source, "    ")
+    return last_code_in(last_code_in(compile(in_class, "mutant", "exec")))
+
+
 def first_failure(mutant, tests, longest_s):
     """The id of the first test that fails with the mutant, or an empty text.
 
     Any test may have to set up a shared fixture, for which the longest one has paid in the survey.
     """
-    in_class = "class Mutated:\n" + textwrap.indent(mutant.source, "    ")  # so that it may call super()
-    mutant.function.__code__ = last_code_in(last_code_in(compile(in_class, "mutant", "exec")))
+    mutant.function.__code__ = code_of(mutant)
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     for (item, wall_s), (next_item, _) in zip(tests, [*tests[1:], (None, 0)], strict=True):
         signal.setitimer(signal.ITIMER_REAL, 3 * wall_s + longest_s + SLACK_S)
