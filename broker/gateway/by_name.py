@@ -43,18 +43,18 @@ def coordinator_of(key: str, context: ForwardingContext, topic: str = OFFSETS_TO
 
 
 async def ask_coordinator(
-    request: Any, context: ForwardingContext, topic: str, key: str, *, needs_client: bool = False
+    request: Any, context: ForwardingContext, topic: str, key: str, *, is_stale: Callable[[], bool] | None = None
 ) -> Any:
     """Send a request to the coordinator of ``key``. If that node dies, retry once at its successor.
 
     The client would retry too, but only after a second. The client's later requests wait meanwhile.
 
-    A request that ``needs_client`` isn't sent once its client has hung up.
+    Before each try, ``is_stale`` says whether the client has given the request up. Then it isn't sent.
     """
     node = context.node
 
     async def ask(node_id: int) -> Any:
-        if needs_client and context.connection.is_closing:
+        if is_stale is not None and is_stale():
             return NoResponse("the client has left", was_sent=False)
         return await context.ask(node_id, request)
 
@@ -95,10 +95,15 @@ async def forward_offset_commit(
 
 
 async def forward_commit(
-    request: Any, context: ForwardingContext, topic_class: Any, partition_class: Any, *, needs_client: bool = False
+    request: Any,
+    context: ForwardingContext,
+    topic_class: Any,
+    partition_class: Any,
+    *,
+    is_stale: Callable[[], bool] | None = None,
 ) -> Any:
     """Forward offsets to their group's coordinator. If it doesn't respond, each partition gets an error."""
-    response = await ask_coordinator(request, context, OFFSETS_TOPIC, request.group_id, needs_client=needs_client)
+    response = await ask_coordinator(request, context, OFFSETS_TOPIC, request.group_id, is_stale=is_stale)
     if not isinstance(response, NoResponse):
         return response
 

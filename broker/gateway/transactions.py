@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+from functools import partial
 from typing import Any
 
 from walrusmq.broker.gateway.by_name import (
@@ -91,13 +93,24 @@ async def forward_add_partitions(
     return refused
 
 
+def _is_replaced(producer: Hashable, context: GatewayContext, *, may_be_late: bool) -> bool:
+    """Whether the request must be dropped because its producer has since used a newer connection."""
+    return may_be_late and context.newest_connections.is_old(producer, context.connection.opened_at)
+
+
 async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> EndTxnResponse | Unanswered:
     """Forward EndTxn, unless the producer has reconnected since: a late EndTxn could end its next transaction."""
     may_be_late = context.api_version < FIRST_VERSION_WITH_NEW_EPOCH
-    if may_be_late and context.newest_connections.is_old(request.producer_id, context.connection.opened_at):
+    is_replaced = partial(_is_replaced, request.producer_id, context, may_be_late=may_be_late)
+    if is_replaced():
         return CLOSE_CONNECTION
+
     response: EndTxnResponse | NoResponse = await ask_coordinator(
-        request, context, TRANSACTIONS_TOPIC, request.transactional_id, needs_client=True
+        request,
+        context,
+        TRANSACTIONS_TOPIC,
+        request.transactional_id,
+        is_stale=lambda: context.connection.is_closing or is_replaced(),
     )
     return EndTxnResponse(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 
@@ -110,15 +123,15 @@ async def forward_txn_offset_commit(
     partition = txn_offset_commit.TxnOffsetCommitResponsePartition
     may_be_late = context.api_version < FIRST_VERSION_THAT_ADDS
     key = (request.producer_id, hash(request.group_id))
-    opened_at = context.connection.opened_at
-    if may_be_late and context.newest_connections.is_old(key, opened_at):
+    is_replaced = partial(_is_replaced, key, context, may_be_late=may_be_late)
+    if is_replaced():
         return CLOSE_CONNECTION
 
     response: txn_offset_commit.TxnOffsetCommitResponse = await forward_commit(
-        request, context, topic, partition, needs_client=True
+        request, context, topic, partition, is_stale=lambda: context.connection.is_closing or is_replaced()
     )
     if may_be_late and any(not part.error_code for answered in response.topics for part in answered.partitions):
-        context.newest_connections.record(key, opened_at)
+        context.newest_connections.record(key, context.connection.opened_at)
     return response
 
 

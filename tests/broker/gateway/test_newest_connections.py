@@ -172,3 +172,31 @@ async def test_only_ends_and_transactional_offsets_are_dropped_if_their_client_l
 
     await client.ask(message, 3)
     assert (3 not in gateway.asked_nodes) == is_dropped
+
+
+@pytest.mark.parametrize(
+    ("late", "newer", "topic"),
+    [(end(), add_partitions(), TRANSACTIONS_TOPIC), (commit(), commit(), OFFSETS_TOPIC)],
+    ids=["EndTxn", "TxnOffsetCommit"],
+)
+@pytest.mark.parametrize("has_reconnected", [False, True])
+@with_scripted_nodes
+async def test_a_request_is_not_repeated_once_its_producer_has_gone_on_at_the_successor(
+    gateway, late, newer, topic, has_reconnected
+):
+    """A proxy may keep the connection open that the producer has given up."""
+
+    async def freeze(_):
+        gateway.lead(topic, 0, 3)
+        if has_reconnected:
+            gateway.script(3, newer[2])
+            await new.ask(*newer[:2])
+
+        gateway.asked.clear()
+        return HANG_UP
+
+    old, new = gateway.connect(), gateway.connect()
+    gateway.script(COORDINATOR, freeze)
+
+    await old.ask(*late[:2])
+    assert gateway.asked_nodes == ([] if has_reconnected else [3])
