@@ -140,6 +140,7 @@ def test_abrupt_disconnects_do_not_affect_other_clients(start_broker: StartBroke
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(900)
 def test_thousands_of_abrupt_disconnects_do_not_affect_other_clients(
     start_broker: StartBroker, chance: random.Random
 ) -> None:

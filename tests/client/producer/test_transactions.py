@@ -406,7 +406,9 @@ async def test_members_come_and_go_and_each_record_is_copied_once(
     copied: list[bytes] = []
 
     async def copy(name: int, share: int) -> None:
-        await until(lambda: len(copied) >= 20 * name)
+        while (seen := len(copied)) < 20 * name:  # on busy cores, all of them take longer than one wait may
+            await until(lambda seen=seen: len(copied) > seen)
+
         async with (
             member(bootstrap, topic, group_protocol=group_protocol) as consumer,
             Producer(bootstrap, transactional_id=f"{topic}-{name}") as producer,
