@@ -110,9 +110,10 @@ async def test_an_operation_that_only_the_client_knows_matches_nothing(wire):
 
 async def test_a_node_that_lags_deletes_the_rules_that_it_has_yet_to_learn(node, wire, monkeypatch):
     proposer = node.services.proposer
+    propose = proposer.propose
 
     async def catch_up_and_propose(*command):
-        monkeypatch.undo()
+        monkeypatch.setattr(proposer, "propose", propose)
         await add_acls(proposer, [Acl.allow("late", "read", topic="t")])
         return await proposer.propose(*command)
 

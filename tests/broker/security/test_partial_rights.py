@@ -2,6 +2,7 @@
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.logins import log_in, node_with_logins
 from support.wire import rights
 from support.wire.rights import CLUSTER, GROUP, GUEST, TOPIC, TRANSACTION, Cluster, errors, may, may_not, topics
 from support.wire.transactional_producer import TransactionalProducer
@@ -65,6 +66,7 @@ def end_offset(world):
 
 
 async def test_a_refused_write_opens_no_fast_path(world):
+    assert errors(await world.admin.ask(RECORD, 9)) == []  # only an open partition gets a fast path
     await world.grant(may("describe", topic="t"))
     assert [errors(await world.guest.ask(RECORD, 9)) for _ in range(3)] == [[TOPIC]] * 3
 
@@ -76,7 +78,7 @@ async def test_a_refused_write_opens_no_fast_path(world):
     in_transaction.transactional_id = "x"
 
     assert [errors(await world.guest.ask(in_transaction, 9)) for _ in range(4)] == [[TRANSACTION]] * 4
-    assert end_offset(world) == 0
+    assert end_offset(world) == 1
     assert world.node.metrics.request_errors[RECORD.SCHEMA.api_key, TRANSACTION] == 4
 
 
@@ -90,14 +92,26 @@ async def test_a_right_that_a_snapshot_removes_ends_the_fast_path(world):
     assert errors(await world.guest.ask(RECORD, 9)) == [TOPIC]
 
 
-async def test_a_connection_that_becomes_another_client_keeps_no_right_of_the_first(world):
+async def test_a_removed_right_ends_the_fast_path_of_a_user_who_has_logged_in(tmp_path):
+    rules = [Acl.allow("ada", "all", topic="t")]
+    async with node_with_logins(tmp_path, authorizer="standard") as node, await Wire.to(node) as wire:
+        await add_acls(node.proposer, rules)
+        await log_in(wire)
+        await create_topic(wire, "t")
+        assert [errors(await wire.ask(RECORD, 9)) for _ in range(3)] == [[]] * 3
+
+        await remove_acls(node.proposer, rules)
+        assert errors(await wire.ask(RECORD, 9)) == [TOPIC]
+
+
+@pytest.mark.parametrize("version", [5, 9])
+async def test_a_connection_that_becomes_another_client_keeps_no_right_of_the_first(world, version):
     token = world.node.services.gateway_tokens.issue(1, b"", Client("User:other", "10.0.0.1"))
     hello = {"client_software_name": "a", "client_software_version": "1"}
-    await world.prepare("ApiVersions", **hello)
-    assert [errors(await world.admin.ask(RECORD, 9)) for _ in range(2)] == [[], []]
+    assert [errors(await world.admin.ask(RECORD, version)) for _ in range(2)] == [[], []]
 
-    await world.prepare("ApiVersions", gateway_id=1, gateway_token=token, **hello)
-    assert errors(await world.admin.ask(RECORD, 9)) == [TOPIC]
+    await world.prepare("ApiVersions", 5, gateway_id=1, gateway_token=token, **hello)
+    assert errors(await world.admin.ask(RECORD, version)) == [TOPIC]
 
 
 @pytest.mark.parametrize(("transactional_id", "written"), [(None, 1), ("x", 0)])
@@ -137,6 +151,9 @@ async def test_a_long_request_needs_the_same_rights(world):
     response = await world.ask("DescribeGroups", 5, groups=["g", *map(str, range(SHORT_ELEMENTS))])
     assert errors(response) == [GROUP] * SHORT_ELEMENTS
     assert len(response.groups) == SHORT_ELEMENTS + 1
+
+    response = await world.ask("OffsetCommit", 9, group_id="g", topics=topics(partitions=rights.FIRST * SHORT_ELEMENTS))
+    assert errors(response) == [GROUP] * SHORT_ELEMENTS
 
 
 async def test_a_large_or_long_write_needs_the_same_rights(world):
@@ -225,6 +242,18 @@ async def test_a_group_with_a_hidden_topic_is_neither_joined_nor_described(world
     assert [group.group_id for group in (await world.ask("ListGroups")).groups] == ["g"]
 
 
+async def test_a_hidden_topic_that_a_member_has_yet_to_get_hides_its_group_too(world):
+    await world.node.coordinator.leader_for("g")
+    member = {"group_id": "g", "member_id": "m", "rebalance_timeout_ms": 60_000}
+    joined = await world.prepare("ConsumerGroupHeartbeat", subscribed_topic_names=["t"], topic_partitions=[], **member)
+    await world.grant(may("describe", group="g"), may("describe", topic="t"))
+    assert errors(await world.ask("ConsumerGroupDescribe", group_ids=["g"])) == []
+
+    member["member_epoch"] = joined.member_epoch
+    await world.prepare("ConsumerGroupHeartbeat", subscribed_topic_names=["secret"], **member)
+    assert errors(await world.ask("ConsumerGroupDescribe", group_ids=["g"])) == [TOPIC]
+
+
 async def test_the_offsets_of_a_hidden_topic_stay_hidden(world):
     await world.node.coordinator.leader_for("g")
     at_0 = [{"partition_index": 0}]
@@ -270,6 +299,9 @@ async def test_a_refused_deletion_tells_only_what_the_client_may_describe(world)
         return result.error_code, result.name, result.topic_id
 
     ids, no_id = world.cluster.topic_ids, bytes(16)
+    assert await outcome(name=None, topic_id=b"?" * 16) == (ErrorCode.UNKNOWN_TOPIC_ID, None, b"?" * 16)
+    assert await outcome(name="none") == (TOPIC, "none", no_id)
+
     await world.grant(may("describe", topic="*"), may("delete", topic="secret"), may_not("describe", topic="secret"))
 
     assert await outcome(name="none") == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "none", no_id)

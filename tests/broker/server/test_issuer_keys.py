@@ -167,6 +167,13 @@ async def test_a_key_that_was_taken_out_of_its_file_stops_working_by_itself(issu
     assert [await gets_in(logins, each.token()) for each in (issuer, successor)] == [False, True]
 
 
+def test_a_file_may_be_named_by_its_plain_path(issuer, rules):
+    file = issuer.file.rename(issuer.file.with_name("100%25#1.json"))
+    keys = IssuerKeys(replace(rules, keys_location=str(file)))
+    keys.load()
+    assert [key.id for key in keys.keys] == ["one"]
+
+
 async def test_tokens_are_refused_once_their_mechanism_is_switched_off(issuer, logins):
     logins.rules = replace(logins.rules, mechanisms=("PLAIN",))
     assert not await gets_in(logins, issuer.token())
@@ -224,7 +231,8 @@ async def test_a_load_that_hangs_holds_up_no_login_for_long_and_gets_no_company(
     monkeypatch.setattr(tokens, "LOAD_TIMEOUT_S", 0.001)
     for _ in range(2):
         await keys.reload()
-        pass_time(FILE_PAUSE_S)
+        assert not keys._loading.done()
+        pass_time(3600)
 
     may_go_on.set()
     await asyncio.wrap_future(keys._loading)

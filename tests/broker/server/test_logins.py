@@ -188,7 +188,7 @@ async def test_a_stop_waits_for_the_checks_that_have_begun_and_ends_the_thread(l
     hashing.may_go_on.set()
     await until(stopping.done)
     assert await asyncio.gather(*checks) == [False, True]
-    await until(lambda: set(threading.enumerate()) <= others)
+    await until(lambda: not any("logins" in thread.name for thread in set(threading.enumerate()) - others))
 
 
 @pytest.mark.parametrize(

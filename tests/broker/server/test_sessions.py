@@ -13,6 +13,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq import Acl
 from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.security.acl_changes import add_acls
+from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import SHORT_ELEMENTS
 from walrusmq.broker.server.login import MAX_REQUESTS_BEFORE_LOGIN, MAX_SESSION_MS, SMALL_FRAME_BYTES
 from walrusmq.broker.server.logins import TooManyLogins
@@ -23,6 +24,7 @@ from walrusmq.protocol.messages.alter_user_scram_credentials import (
     ScramCredentialUpsertion,
 )
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.fetch import FetchTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
@@ -139,8 +141,8 @@ async def test_neither_a_short_nor_a_long_fetch_waits_beyond_its_session(connect
     wire.login._timer.cancel()  # the session stays in its last millisecond, however slow the request is
 
     request = fetch("t", 0, max_wait_ms=HOUR_MS)
-    for count in (1, SHORT_ELEMENTS):
-        request.topics[0].partitions *= count
+    for count in (0, 2 * SHORT_ELEMENTS):
+        request.topics += [FetchTopic(topic="t", partitions=[])] * count
         assert not (await wire.ask(request, 12)).responses[0].partitions[0].records
 
 
@@ -190,6 +192,18 @@ async def test_a_token_cannot_act_as_another_user(connect, issuer):
         assert (await wire.ask(SaslAuthenticateRequest(auth_bytes=message), 2)).error_code == code
 
 
+async def test_only_a_gateways_real_token_takes_the_place_of_a_login(node, connect):
+    real = node.services.gateway_tokens.issue(1, b"", Client("User:ada", "10.0.0.1"))
+    hello = {"client_software_name": "a", "client_software_version": "1", "gateway_id": 1}
+
+    for token, code in ((bytes(16), ErrorCode.CLUSTER_AUTHORIZATION_FAILED), (real, 0)):
+        wire = await connect()
+        assert (await wire.ask(ApiVersionsRequest(gateway_token=token, **hello), 5)).error_code == code
+        assert await is_served(wire) == (token == real)
+    assert wire.login.limited_ms(HOUR_MS) == HOUR_MS
+    assert wire.login not in node.services.logins._waiting.get("127.0.0.1", ())
+
+
 async def test_half_a_scram_login_gets_a_new_challenge_each_time_and_no_session(connect):
     challenges = set()
     for _ in range(2):
@@ -215,21 +229,24 @@ async def test_a_frame_before_the_login_may_be_large_only_for_a_token(node, conn
 
 
 async def test_the_log_says_why_a_connection_got_no_session(node, connect, caplog, monkeypatch):
+    def lines():
+        return [record.getMessage() for record in caplog.records if record.name == "walrusmq.logins"]
+
     monkeypatch.setattr(node.services.logins._lines, "admit", lambda _: "")
     assert not await is_served(await connect())
 
     wire = await connect()
     for _ in range(MAX_REQUESTS_BEFORE_LOGIN + 1):
         wire.send(ApiVersionsRequest(), 0)
-    await until(lambda: len(caplog.messages) == 2)
+    await until(lambda: len(lines()) == 2)
     (await connect()).login.time_out()
 
-    assert [line.split(": ", 1)[1] for line in caplog.messages] == [
+    assert [line.split(": ", 1)[1] for line in lines()] == [
         "it sent Metadata before a login: give it security.protocol=SASL_PLAINTEXT",
         f"it sent more than {MAX_REQUESTS_BEFORE_LOGIN} requests without logging in",
         "it didn't log in within 60000 ms (login.timeout.ms)",
     ]
-    assert caplog.messages[0].startswith("a login from 127.0.0.1 failed (none)")
+    assert lines()[0].startswith("a login from 127.0.0.1 failed (none)")
 
 
 async def test_an_overloaded_node_closes_without_an_error_so_that_the_client_tries_again(node, connect, monkeypatch):
@@ -301,15 +318,18 @@ async def test_nothing_is_kept_of_a_connection_that_has_closed(node, connect, mo
 
 async def test_a_new_password_ends_only_the_sessions_that_rest_on_the_old_one(node, connect):
     await give(node, "bob", PASSWORD, SHA_256)
-    wires = {mechanism: await connect(mechanism) for mechanism in (*PASSWORD_MECHANISMS, "OAUTHBEARER")}
+    wires = {mechanism: await connect(mechanism) for mechanism in PASSWORD_MECHANISMS}
     wires["bob"] = await connect("PLAIN", "bob")
+    with_tokens = [await connect("OAUTHBEARER") for _ in range(5)]
     left = await connect("PLAIN")
     left.writer.close()
-    await until(lambda: len(node.listener.connections) == len(wires))
+    await until(lambda: len(node.listener.connections) == len(wires) + len(with_tokens))
 
     await give(node, "ada", "new", SHA_512)
+    assert [name for name, wire in wires.items() if await is_served(wire)] == ["SCRAM-SHA-256", "bob"]
+
     reload_snapshot(node)
-    assert [name for name, wire in wires.items() if await is_served(wire)] == ["SCRAM-SHA-256", "OAUTHBEARER", "bob"]
+    assert all([await is_served(wire) for wire in (wires["SCRAM-SHA-256"], wires["bob"], *with_tokens)])
 
 
 async def alter(wire, *, sets=(), deletes=()):
