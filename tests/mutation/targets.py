@@ -24,6 +24,7 @@ def functions_in(module_name, names):
         for each in vars(found).values() if inspect.isclass(found) else [found]:
             each = getattr(each, "fget", each)
             each = getattr(each, "__func__", each)  # a class method or a static method
+            each = inspect.unwrap(each)  # a context manager or a cached function
             # The methods that a dataclass generates have no source.
-            if inspect.isfunction(each) and inspect.unwrap(each).__code__.co_filename == module.__file__:
+            if inspect.isfunction(each) and each.__code__.co_filename == module.__file__:
                 yield each
