@@ -18,7 +18,7 @@ from walrusmq.broker.gateway import context as gateway_context
 from walrusmq.broker.gateway import link
 from walrusmq.broker.gateway.link import MAX_SENT_PER_ITERATION_BYTES, NOT_THE_NODE, NoResponse
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, MalformedMessage
 from walrusmq.protocol.messages.api_versions import ApiVersionsResponse
 from walrusmq.protocol.messages.describe_groups import DescribedGroup, DescribeGroupsRequest
 from walrusmq.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, PartitionData
@@ -268,3 +268,38 @@ async def test_a_large_response_is_dropped_while_memory_is_short_but_never_recor
     dropped = NoResponse("the gateway has no memory for such a large response now", was_sent=True)
     assert await context.ask(2, request) == (dropped if is_dropped else response)
     assert memory.kept_bytes == used_bytes
+
+
+@pytest.mark.parametrize("is_confirmed", [False, True])
+@with_scripted_nodes
+async def test_an_impossible_frame_size_means_a_stranger_only_before_the_greeting(gateway, context, is_confirmed):
+    """From a confirmed node it is a bug. The event loop logs the exception, and closes the connection."""
+    if is_confirmed:
+        await echo(context)
+    gateway.silent.add(2)
+    asking = asyncio.create_task(echo(context))
+    await asyncio.sleep(0.1)
+
+    (line,) = gateway.lines
+    line.link.get_buffer(-1)[:4] = b"\xff" * 4
+    try:
+        line.link.buffer_updated(4)
+    except MalformedMessage:
+        line.link.connection_lost(OSError("malformed"))
+
+    assert await asking == failure("malformed" if is_confirmed else NOT_THE_NODE, was_sent=is_confirmed)
+
+
+@with_scripted_nodes
+async def test_a_stop_ends_the_checks_for_free_memory(gateway, context):
+    gateway.forwarder.change_limits(limits(1))
+    older = gateway.context(gateway.connect(), 5).account
+    older.is_collecting = context.account.is_collecting = True
+    older.reserve(1)
+    granted = context.account.reserve(100_000)
+    await asyncio.sleep(0.1)
+
+    await gateway.forwarder.stop()
+    older.release()
+    await asyncio.sleep(1)
+    assert not granted.done()

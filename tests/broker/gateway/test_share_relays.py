@@ -626,3 +626,15 @@ async def test_a_strict_fetch_stops_asking_once_its_session_is_closed(gateway, m
 
     await fetching
     assert now_ms() == 3 * WAIT_PER_LEADER_MS
+
+
+@with_scripted_nodes
+async def test_a_cancelled_fetch_leaves_no_task_that_waits_for_a_leader(gateway, member):
+    await member.fetch(0, 1, 2)
+    before = asyncio.all_tasks()
+    fetching = asyncio.create_task(member.fetch(max_wait_ms=WAIT_MS))
+    await asyncio.sleep(0.1)
+
+    fetching.cancel()
+    await asyncio.sleep(0.1)
+    assert asyncio.all_tasks() == before

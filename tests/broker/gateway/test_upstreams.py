@@ -17,6 +17,7 @@ from walrusmq.broker.gateway.forwarder import Forwarder
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.gateway.stale_reads import StaleReads
 from walrusmq.broker.gateway.upstreams import CHECK_S, CHECKS_PER_PROBE, MAX_SILENT_CHECKS
+from walrusmq.broker.metadata.commands import AllocateProducerIds
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
 
 REQUEST = HeartbeatRequest(group_id="g")
@@ -271,3 +272,14 @@ async def test_a_stop_closes_links_and_probes_and_opens_no_more(gateway):
     assert isinstance(await asking, NoResponse)
     assert isinstance(await context.ask(3, REQUEST), NoResponse)
     assert (gateway.open_lines(), len(gateway.image._subscribers)) == ([], subscribers - 1)
+
+
+@with_scripted_nodes
+async def test_other_commands_about_a_silent_node_do_not_shorten_its_time(gateway):
+    gateway.silent.add(2)
+    incarnation = gateway.image.nodes[2].incarnation
+    for at_ms in (100, 200):
+        gateway.after(at_ms, gateway.node.apply, AllocateProducerIds(node_id=2, incarnation=incarnation, count=1000))
+
+    assert isinstance(await ask(gateway, 2), NoResponse)
+    assert now_ms() == 1000 * SILENCE_S

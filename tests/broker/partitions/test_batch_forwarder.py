@@ -2,103 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections import deque
-from types import SimpleNamespace
-from typing import Any
-from unittest.mock import Mock
-
 import pytest
-from support.nodes.embedded import batch_of
-from support.segments.segment_stores import TOPIC_ID
+from support.nodes.scripted_leaders import NOT_LEADER, STORED, TIMED_OUT, Stage, with_two_in_flight
 from support.timing.clocks import pausable
 from support.waiting import until
 
 from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
-from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOutcome,
     HandOverBatchesResponse,
     PartitionOutcomes,
 )
-from walrusmq.protocol.records.batch import Producer, decode_batches
-from walrusmq.runtime.timing.awake_clock import MAX_STEP_S, AwakeClock
-from walrusmq.segments.leader.queued_batches import QueuedBatch
-
-STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT
-
-
-class Stage:
-    """One producer's forwarded batches. Node 1 leads at first."""
-
-    def __init__(self, feature_level: int = Feature.BATCHED_FORWARDING.level) -> None:
-        self.requests: list[list[int]] = []
-        """The partitions of each."""
-        self.got: dict[int, list[int]] = {1: [], 2: []}
-        self.unanswered: deque[asyncio.Future[Any]] = deque()
-        self.codes: list[int | None] = []
-        self.segment = SimpleNamespace(leader=1, leader_epoch=0)
-        self.has_leader, self.is_failing_over = True, False
-        topic = SimpleNamespace(partitions=[SimpleNamespace(open=self.segment)] * 3)
-        image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
-        image.supports = lambda feature: feature.level <= feature_level
-        awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
-        self.forwarder = batch_forwarder.BatchForwarder(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
-
-    def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
-        parts = request.partitions or [request]
-        self.requests.append([part.partition for part in parts])
-        for each in (batch for part in parts for batch in part.batches):
-            self.got[node_id] += [int(batch.records[0].value or b"") for batch in decode_batches(each.records)]
-        self.unanswered.append(asyncio.get_running_loop().create_future())
-        return self.unanswered[-1]
-
-    async def settle(self) -> None:
-        for _ in range(5):
-            await asyncio.sleep(0)
-
-    async def send(self, *sequences: int, partition: int = 0) -> None:
-        """Each batch comes in a loop iteration of its own."""
-        for each in sequences:
-            self.forward(each, partition)
-            await self.settle()
-
-    def forward(self, sequence: int, partition: int, sender: int = 1) -> None:
-        place = len(self.codes)
-        self.codes.append(None)
-
-        def done(outcome: Any) -> None:
-            assert self.codes[place] is None
-            self.codes[place] = outcome.code if isinstance(outcome, KafkaError) else STORED
-
-        batch = memoryview(batch_of(b"%d" % sequence, producer=Producer(7, 0, sequence)))
-        self.forwarder.forward((TOPIC_ID, partition), QueuedBatch(batch, done, sender, None))
-
-    async def answer(self, *codes: ErrorCode, place: int = 0) -> None:
-        """Answer one request, with a code for each of its batches."""
-        self.unanswered[place].set_result(HandOverBatchesResponse(outcomes=[BatchOutcome(error_code=c) for c in codes]))
-        del self.unanswered[place]
-        await self.settle()
-
-    async def fail(self, error: Exception) -> None:
-        self.unanswered.popleft().set_exception(error)
-        await self.settle()
-
-    def move(self) -> None:
-        self.segment.leader, self.segment.leader_epoch = 2, 1
-
-
-async def with_two_in_flight() -> Stage:
-    """Node 1 has stored batch 0, and hasn't answered the requests with 1 and 2."""
-    stage = Stage()
-    await stage.send(0, 1)
-    assert stage.got[1] == [0], "a leader gets one request at first"
-    await stage.answer(STORED)
-    await stage.send(2)
-    assert (stage.got[1], len(stage.unanswered)) == ([0, 1, 2], 2)
-    return stage
 
 
 async def test_refused_batches_go_to_the_next_leader_in_order_whichever_answer_comes_first() -> None:
@@ -238,3 +155,58 @@ async def test_a_flight_does_not_join_a_request_that_leaves_before_its_lanes_ear
         stage.forward(sequence, partition=0, sender=sender)
     await stage.settle()
     assert stage.got[1][3:] == [0, 3, 4, 5]
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+async def test_a_new_epoch_begins_with_one_request_once_those_of_the_old_one_are_answered(leader: int) -> None:
+    stage = await with_two_in_flight()
+    stage.move(leader)
+    await stage.send(3)
+    await stage.answer(STORED)
+    assert len(stage.asked) == 3
+
+    await stage.answer(STORED)
+    await stage.send(4)
+    assert [(asked.node_id, asked.sequences) for asked in stage.asked[3:]] == [(leader, [3])]
+
+
+@pytest.mark.parametrize(("code", "is_pipelined"), [(TIMED_OUT, False), (ErrorCode.CORRUPT_MESSAGE, True)])
+async def test_a_leader_that_may_have_lost_its_partition_gets_one_request_at_a_time(
+    code: ErrorCode, is_pipelined: bool
+) -> None:
+    stage = await with_two_in_flight()
+    await stage.answer(code)
+    await stage.send(0, sender=2)
+
+    assert len(stage.unanswered) == 1 + is_pipelined
+
+
+async def test_no_new_batch_is_sent_between_a_refusal_and_the_answer_to_its_retry() -> None:
+    stage = await with_two_in_flight()
+    await stage.answer(NOT_LEADER)
+    await stage.send(3)
+    await stage.answer(NOT_LEADER)
+    await until(lambda: stage.unanswered)
+    await stage.send(4)
+
+    assert stage.sent[3:] == [[1, 2, 3]]
+
+
+async def test_a_refused_batch_is_sent_again_although_another_senders_batch_was_stored() -> None:
+    stage = Stage()
+    stage.forward(0, sender=1)
+    await stage.send(5, sender=2)
+    await stage.answer(NOT_LEADER, STORED)
+    await until(lambda: stage.unanswered)
+
+    assert (stage.codes, stage.sent) == ([None, STORED], [[0, 5], [0]])
+
+
+async def test_outcomes_are_reported_in_order_whichever_answer_comes_first() -> None:
+    stage = await with_two_in_flight()
+    await stage.answer(STORED, place=1)
+    assert stage.codes == [STORED, None, None]
+
+    await stage.answer(STORED)
+    assert stage.codes == [STORED] * 3
+    assert stage.is_idle
