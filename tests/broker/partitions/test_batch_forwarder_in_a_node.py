@@ -166,9 +166,7 @@ async def test_a_producer_goes_on_if_its_retry_was_stored_while_this_node_led(no
         assert (part.error_code, part.base_offset) == (0, offset)
 
 
-async def test_a_batch_that_still_waits_when_its_request_times_out_is_never_stored(
-    nodes, wire, topic, hold, monkeypatch
-):
+async def test_a_batch_that_waits_until_its_request_times_out_is_never_stored(nodes, wire, topic, hold, monkeypatch):
     monkeypatch.setattr(produce_fast_path, "MIN_WAIT_S", 0)
     sent, waiting = produce(topic, batch_of(b"sent")), produce(topic, batch_of(b"waiting"), timeout_ms=1)
     held = await hold(wire, sent)
@@ -215,6 +213,27 @@ async def test_batches_keep_their_order_and_their_bytes_when_the_partition_comes
     assert await values_in(wire, topic) == [b"first", b"second"]
 
 
+async def test_only_its_own_sender_waits_for_a_forwarded_batch(nodes, wire, topic, hold):
+    first, empty = produce(topic, batch_of(b"first")), produce(topic, None)
+    held = await hold(wire, first)
+    await roll(nodes, topic, 1)
+    wire.send(empty, 9)
+    async with await Wire.through(nodes[0]) as other:
+        assert only_partition(await other.ask(produce(topic, batch_of(b"other")), 9)).base_offset == 0
+
+    held.set_result(None)
+    assert [(await answer_to(wire, each)).error_code for each in (first, empty)] == [0, ErrorCode.INVALID_RECORD]
+
+
+async def test_a_long_request_is_forwarded_too(wire, topic):
+    """Of the batches for one partition, only the last counts."""
+    request = produce(topic, batch_of(b"x"))
+    request.topic_data[0].partition_data *= 5000
+
+    assert only_partition(await wire.ask(request, 9)).error_code == 0
+    assert await values_in(wire, topic) == [b"x"]
+
+
 async def test_other_clients_are_read_again_once_a_forwarded_batch_has_freed_its_memory(
     nodes, wire, topic, hold, monkeypatch
 ):
@@ -231,7 +250,8 @@ async def test_other_clients_are_read_again_once_a_forwarded_batch_has_freed_its
         other.writer.write(frame[6:])
         memory.max_bytes = memory.used_bytes - 1
         held.set_result(None)
-        await until(lambda: not memory._waiting)
+        await until(lambda: not nodes[0].led.batch_forwarder.forwarded)
+        assert not memory._waiting
         assert (await other.receive(ApiVersionsRequest(), 0)).error_code == 0
 
 
