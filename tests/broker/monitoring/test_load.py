@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import deque
 
 import pytest
 from support.nodes.doctor import complaints, shown_by_both
@@ -72,6 +73,21 @@ async def test_a_client_that_makes_itself_wait_is_no_overload(tmp_path, cause):
         enough = watch._searches + 2 * load.RECENT_SEARCHES
         await until(lambda: watch._searches >= enough)
         assert (watch.wait_s, connection.waiting_bytes()) == (0, 0)
+
+
+async def test_a_past_pause_excuses_a_clients_wait_only_once(tmp_path, monkeypatch):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "clicks")
+        (connection,) = node.listener.connections
+        watch = node.monitoring.load
+        await watch.stop()
+        monkeypatch.setattr(type(connection), "waiting_bytes", lambda _: 1000)
+
+        connection.activity.was_throttled = True
+        for is_followed in (False, True):
+            watch._arrivals[connection] = deque()
+            watch._follow(connection, 0.0)
+            assert (connection in watch._arrivals) == is_followed
 
 
 @pytest.mark.parametrize(

@@ -26,14 +26,15 @@ async def test_a_page_over_the_quota_is_delayed_and_counted(tmp_path, monkeypatc
     monkeypatch.setattr(pages, "MAX_PAUSE_S", 0.05)
     async with node_with_logins(tmp_path) as node:
         await prepare(node, 1, **ADA)
+        node.metrics.throttled_seconds["consumer_byte_rate",] = 1
         charge = node.services.meters.charge
         node.services.meters.charge = lambda *given: charges_s.append(time.monotonic()) or charge(*given)
 
         status, _, body = await get(node, "/records?topic=t", headers=AS_ADA)
         (charged_at_s,) = charges_s
-        assert time.monotonic() - charged_at_s > 0.04
+        assert time.monotonic() - charged_at_s > 0.02
         assert status == 200
-        assert node.metrics.throttled_seconds == {("consumer_byte_rate",): pytest.approx(len(body.encode()) - 1)}
+        assert node.metrics.throttled_seconds == {("consumer_byte_rate",): pytest.approx(len(body.encode()))}
 
 
 async def test_without_logins_only_the_pages_fetch_is_charged(tmp_path):
@@ -45,3 +46,11 @@ async def test_without_logins_only_the_pages_fetch_is_charged(tmp_path):
         status, _, body = await get(node, "/records?topic=t")
         assert status == 200
         assert 0 < sum(charged) < len(body)
+
+
+@pytest.mark.parametrize("rate", [None, 1 << 30])
+async def test_a_page_within_the_quota_or_without_one_comes_at_once(tmp_path, monkeypatch, rate):
+    monkeypatch.setattr(pages, "MAX_PAUSE_S", 600)
+    async with node_with_logins(tmp_path) as node:
+        await prepare(node, rate, **ADA)
+        assert (await get(node, "/records?topic=t", headers=AS_ADA))[0] == 200

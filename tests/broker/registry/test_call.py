@@ -53,6 +53,7 @@ async def test_each_request_needs_exactly_its_permissions(node):
         (("GET", "/mode/t-value"), [("describe", "t")]),
         (("DELETE", "/mode/t-value"), [on_topic]),
         (("PUT", "/mode/t-value", {"mode": "IMPORT"}), [on_topic, on_cluster]),
+        (("PUT", "/mode/t-value?force=true", {"mode": "IMPORT"}), [on_topic, on_cluster]),
     ]
     everything = [("all", "*"), ("all", None)]
     for number, (request, needs) in enumerate(requests):
@@ -135,3 +136,23 @@ def test_a_version_in_a_path_is_a_positive_number_or_the_latest(rest):
     assert {rest.get(f"{VERSIONS}/{each}")["version"] for each in ("1", "%201", "-1", "LATEST", "latest%20")} == {1}
     assert {rest.refusal("DELETE", f"{VERSIONS}/{each}") for each in ("0", "-2", "first", 2**31)} == {42202}
     assert rest.refusal("GET", f"{VERSIONS}/2") == 40402
+
+
+async def test_a_reference_opens_only_the_version_that_it_names_and_only_to_the_referrers_readers(node):
+    def using(version):
+        return {"schema": '["Tide"]', "references": [{"name": "Tide", "subject": "inner", "version": version}]}
+
+    root = Asker(node)
+    for owner in ("public", "secret"):
+        await root.register("inner", avro(metadata={"properties": {"owner": owner}}))
+    await root.register("t-value", using(1))
+    await root.register("hidden-value", using(2))
+    ada = await client_with(node, [("write", "t")])
+
+    assert (await ada.send("POST", "/subjects/inner", avro()))["version"] == 1
+    assert await ada.register("t-key", using(1))
+    assert [await ada.send("POST", VERSIONS, using(version)) for version in (2, 3, -1)] == [FORBIDDEN] * 3
+
+    read = node.registry.coordinator().read
+    assert await read("/subjects", "User:ada", HOST) == (200, ["t-key", "t-value"])
+    assert await read("/subjects", "User:ada", "127.0.0.1") == (200, [])

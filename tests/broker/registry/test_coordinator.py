@@ -1,6 +1,8 @@
 """A change on its way to the leader and into ``_schemas``: one at a time, and never repeated if that could harm."""
 
 import asyncio
+import threading
+from types import SimpleNamespace
 
 import pytest
 from support.clients.registry_asker import Asker
@@ -234,31 +236,66 @@ async def test_an_older_cluster_forwards_nothing_but_its_leader_answers(node, cl
         assert await client.send(*DELETE) == Code.FORWARDING_FAILED
 
 
-@pytest.mark.parametrize(("is_leader", "answer"), [(False, Code.STORE_FAILED), (True, 2)])
-async def test_a_request_gives_up_on_a_silent_node_only_if_that_has_lost_the_lead(
-    node, client, registry, monkeypatch, is_leader, answer
-):
-    asked, may_answer = asyncio.Event(), asyncio.Event()
-
-    async def leader_for(_):
-        return 1 if is_leader else 2
+@pytest.fixture
+def may_answer(node, registry, client, monkeypatch):
+    """The registry acts as that of node 3, and its next request to another node waits for this event."""
+    event = asyncio.Event()
 
     async def silent(_, request, __, here):
-        asked.set()
-        await may_answer.wait()
+        await event.wait()
         return await here(request)
 
-    monkeypatch.setattr(coordinator, "FORMER_LEADER_S", 0)
-    replace_once(registry.shards.log, "leader_for", monkeypatch, leader_for)
+    parts = registry._parts
+    me = SimpleNamespace(node_id=3, cluster_id=parts.me.cluster_id)
+    monkeypatch.setattr(registry, "_parts", SimpleNamespace(me=me, slicer=parts.slicer, settings=parts.settings))
     replace_once(node.services.cluster, "call", monkeypatch, silent)
-    deleting = asyncio.create_task(client.send(*DELETE))
-    await asked.wait()
+    return event
 
+
+async def forward_delete(client, registry, monkeypatch, asked):
+    """Return the task of a request, once that waits for the node ``asked``. The leader is node 1."""
+
+    async def leader_for(_):
+        return asked
+
+    replace_once(registry.shards.log, "leader_for", monkeypatch, leader_for)
+    deleting = asyncio.create_task(client.send(*DELETE))
+    await until(lambda: registry._forwarded)
+    return deleting
+
+
+async def change_metadata(node, name):
     async with Admin(node.bootstrap_servers) as admin:
-        for name in ("some", "change"):
-            await admin.create_topic(name)
+        await admin.create_topic(name)
+
+
+@pytest.mark.parametrize(("asked", "answer"), [(2, Code.STORE_FAILED), (1, 2)])
+async def test_a_request_gives_up_on_a_silent_node_only_if_that_has_lost_the_lead(
+    node, client, registry, may_answer, monkeypatch, asked, answer
+):
+    monkeypatch.setattr(coordinator, "FORMER_LEADER_S", 0)
+    deleting = await forward_delete(client, registry, monkeypatch, asked)
+
+    await change_metadata(node, "t")
     may_answer.set()
     assert await deleting == answer
+    assert not registry._forwarded
+
+
+async def test_a_former_leader_gets_a_moment_to_answer_which_later_changes_do_not_extend(
+    node, client, registry, may_answer, monkeypatch
+):
+    monkeypatch.setattr(coordinator, "FORMER_LEADER_S", 60)
+    deleting = await forward_delete(client, registry, monkeypatch, 2)
+
+    (deadline,) = registry._forwarded
+    await change_metadata(node, "first")
+    ends_s = deadline.when()
+    await change_metadata(node, "second")
+    assert deadline.when() == ends_s
+
+    may_answer.set()
+    assert await deleting == 2
 
 
 async def test_deleted_topics_are_not_taken_for_a_restore(node, client):
@@ -266,3 +303,35 @@ async def test_deleted_topics_are_not_taken_for_a_restore(node, client):
         await admin.create_topic("t")
         await admin.delete_topic("t")
     assert (await client.send(*NEW))["id"] == 3
+
+
+async def test_the_node_does_other_work_between_two_attempts(node, client, monkeypatch):
+    events = []
+
+    def unreachable(*_):
+        events.append("attempt")
+        if events.count("attempt") == 2:
+            raise errors.UnsupportedVersion("enough")
+        asyncio.get_running_loop().call_soon(events.append, "other work")
+        raise NotSent("no connection")
+
+    monkeypatch.setattr(node.services.cluster, "call", unreachable)
+    await client.send(*NEW)
+    assert events == ["attempt", "other work", "attempt"]
+
+
+async def test_a_restart_leaves_no_thread_behind_and_replays_each_record(tmp_path):
+    before = set(threading.enumerate())
+    async with running_node(tmp_path, fsync="never") as node:
+        client = Asker(node)
+        for name in ("s", "gone"):
+            await client.register(name, avro(name))
+        for target in ("/subjects/s", "/subjects/gone", "/subjects/gone?permanent=true"):
+            await client.send("DELETE", target)
+        await client.register("s", avro())
+        assert not node.registry.coordinator().shards.log.has_snapshots  # other registries couldn't read them
+    await until(lambda: not any("schemas" in thread.name for thread in set(threading.enumerate()) - before))
+
+    async with running_node(tmp_path, fsync="never") as node:
+        client = Asker(node)
+        assert [await client.send("GET", each) for each in ("/subjects?deleted=true", VERSIONS)] == [["s"], [2]]

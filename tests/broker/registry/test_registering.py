@@ -186,3 +186,44 @@ def test_a_schema_that_is_registered_as_a_new_version_leaves_its_live_twin(rest)
 
     assert rest.register(":.c:s", numbered | {"version": 2}) == 1
     assert rest.get("/subjects/:.c:s/versions") == [1, 2]
+
+
+def test_an_exact_text_is_found_although_the_latest_version_has_metadata(rest):
+    rest.ok("PUT", "/mode/:.c:", IMPORT)
+    for body in (spaced(avro(id=1)), avro(id=2), avro("a", id=3, metadata=OWNED)):
+        rest.register(":.c:s", body)
+
+    assert rest.ok("POST", "/subjects/:.c:s", spaced(avro()))["id"] == 1
+
+
+def test_a_schema_with_a_version_property_is_found_again_although_the_subject_has_added_to_it(rest):
+    rest.ok("PUT", "/config/s", {"defaultMetadata": OWNED})
+    numbered = avro(metadata={"properties": {"confluent:version": "1"}})
+
+    assert rest.register("s", numbered) == rest.register("s", numbered)
+
+
+def test_a_schema_that_others_refer_to_can_be_made_the_latest_again(rest):
+    for fields in ("", "a"):
+        rest.register("port", avro(*fields, name="Port"))
+    rest.register("s", using_port(1))
+
+    assert rest.ok("POST", "/subjects/port/versions", avro(name="Port", version=-1))["version"] == 3
+
+
+def test_an_import_that_lacks_the_rules_or_the_references_of_its_id_is_refused(rest):
+    port = avro(name="Port")
+    rest.ok("PUT", "/mode", IMPORT)
+    rest.register("port", port | {"id": 1, "ruleSet": RULES})
+    rest.register("t", using_port(1, id=2))
+
+    assert rest.refusal("POST", VERSIONS, port | {"id": 1}) == 42205
+    assert rest.refusal("POST", VERSIONS, {"schema": f'["null", {port["schema"]}]', "id": 2}) == 42205
+
+
+def test_an_import_can_be_repeated_on_a_full_registry(rest, monkeypatch):
+    rest.ok("PUT", "/mode", IMPORT)
+    rest.register("s", avro(id=1))
+    monkeypatch.setattr("walrusmq.broker.registry.call.MAX_STORED_BYTES", 0)
+
+    assert rest.register("s", avro(id=1)) == 1

@@ -11,6 +11,7 @@ from support.waiting import until
 
 from walrusmq import Acl, Admin
 from walrusmq.broker.server import listener
+from walrusmq.broker.server.handling import PRODUCE_KEY
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 RATE = 200
@@ -49,13 +50,13 @@ def send_at_once(wire, *requests):
     wire.writer.write(b"".join(wire.frame(request, 9) for request in requests))
 
 
-async def stored_records(node):
-    """Count the records, once the node has served another client for long enough to have read all that was sent."""
+async def begun_writes(node):
+    """Count the Produce requests, once the node has served another client for long enough to have read them all."""
     async with await Wire.to(node) as other:
         other.client_id = "other"
         for _ in range(5):
             await other.ask(METADATA, 9)
-    return node.led.get("t", 0).log_end_offset
+    return node.metrics.requests[PRODUCE_KEY]
 
 
 @pytest.mark.usefixtures("unsliced")
@@ -65,8 +66,8 @@ async def test_a_request_that_came_with_the_one_over_the_quota_waits_for_the_end
 ):
     monkeypatch.setattr(node.listener, "slice_s", math.inf)
     send_at_once(wire, produce("t", LARGE_BATCH, acks=acks), SMALL)
-    await until(lambda: connection_of(node).muted_for_s and node.led.get("t", 0).log_end_offset)
-    assert await stored_records(node) == 1
+    await until(lambda: connection_of(node).muted_for_s)
+    assert await begun_writes(node) == 1
 
     await limit(node, None)
     await until(lambda: node.led.get("t", 0).log_end_offset == 2)
@@ -79,16 +80,16 @@ async def test_reading_stays_paused_if_the_last_of_the_waiting_requests_exceeds_
     await wire.receive(LARGE, 9)
 
     wire.send(SMALL, 9)
-    assert await stored_records(node) == 1
+    assert await begun_writes(node) == 1
 
 
 async def test_a_pause_ends_by_itself(node, wire):
-    await limit(node, len(LARGE_BATCH) - 1000)
+    await limit(node, len(LARGE_BATCH) - 2500)
     began_s = time.monotonic()
     await wire.ask(LARGE, 9)
 
     await wire.ask(METADATA, 9)
-    assert time.monotonic() - began_s > 0.015
+    assert time.monotonic() - began_s > 0.02
 
 
 async def test_a_change_of_the_acls_ends_no_pause(node, wire):
@@ -97,19 +98,20 @@ async def test_a_change_of_the_acls_ends_no_pause(node, wire):
 
     async with Admin(node.bootstrap_servers) as admin:
         await admin.create_acls([Acl.allow("ada", "read", topic="t")])
-    assert await stored_records(node) == 1
+    assert await begun_writes(node) == 1
 
 
 @pytest.mark.parametrize("is_ended_early", [False, True])
 async def test_a_short_pause_does_not_end_the_long_one_that_follows_it(node, wire, is_ended_early):
     connection = connection_of(node)
     connection.mute(0)
+    assert connection.muted_for_s == 0
     if is_ended_early:
         connection.unmute()
     connection.mute(60)
 
     wire.send(SMALL, 9)
-    assert await stored_records(node) == 0
+    assert await begun_writes(node) == 0
 
 
 @pytest.mark.usefixtures("unsliced")

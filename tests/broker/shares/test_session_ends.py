@@ -10,6 +10,7 @@ from support.waiting import until
 from support.wire.wire_sharer import ACCEPT, FOREVER_MS, Sharer, acquired, configure, parts_of, share_group, waiting
 
 from walrusmq import Admin
+from walrusmq.broker.lifecycle import Phase
 from walrusmq.protocol.errors import ErrorCode, NotLeaderOrFollower
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
@@ -159,7 +160,10 @@ async def test_a_delivery_that_the_nodes_stop_interrupts_does_not_count(tmp_path
         assert await a.take(1) == [(0, b"0", 1)]
 
 
-async def test_the_end_of_a_session_goes_by_the_present_delivery_limit(node):
+@pytest.mark.parametrize(("is_stopping", "given_up"), [(False, 1), (True, 0)])
+async def test_the_end_of_a_session_uses_up_the_last_delivery_unless_the_node_is_stopping(
+    node, monkeypatch, is_stopping, given_up
+):
     await put([node], "t", b"0")
     async with await Sharer.at(node) as a:
         await a.take(1)
@@ -167,7 +171,11 @@ async def test_the_end_of_a_session_goes_by_the_present_delivery_limit(node):
         await a.take(1)
         await configure([node], share_delivery_count_limit=2)
 
-    await until(lambda: node.services.shares().counts.exhausted == 1)
+        with monkeypatch.context() as patch:
+            if is_stopping:
+                patch.setattr(node.lifecycle, "phase", Phase.SHUTTING_DOWN)
+            assert await a.close() == OK
+    assert node.services.shares().counts.exhausted == given_up
 
 
 async def test_the_setting_limits_the_sessions(tmp_path):

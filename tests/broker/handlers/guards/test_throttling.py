@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.nodes.logins import ADA, log_in, node_with_logins
 from support.timing.clocks import pausable
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
@@ -230,7 +231,11 @@ async def test_a_consumer_is_paused_and_counted_by_its_own_quota(node: Node) -> 
 
 @pytest.mark.parametrize(
     ("limits", "max_bytes", "batches"),
-    [({"producer_byte_rate": 10}, 1 << 20, 3), ({"consumer_byte_rate": 1 << 30}, 2 * len(BATCH), 2)],
+    [
+        ({"producer_byte_rate": 10}, 1 << 20, 3),
+        ({"consumer_byte_rate": 1 << 30}, 1 << 20, 3),
+        ({"consumer_byte_rate": 1 << 30}, 2 * len(BATCH), 2),
+    ],
 )
 async def test_a_quota_that_is_no_obstacle_leaves_a_fetch_as_it_is(
     node: Node, limits: dict[str, int], max_bytes: int, batches: int
@@ -290,3 +295,18 @@ async def test_the_wait_for_the_disk_counts_as_part_of_the_pause(tmp_path: Path,
             await until(lambda: end_offset(node) == 2)
             let_pass(2)
         assert 900_000 < (await wire.receive(request, 9)).throttle_time_ms <= 100 * len(BATCH) - 3000
+
+
+async def test_a_users_new_quota_reaches_a_producer_that_has_logged_in(tmp_path: Path) -> None:
+    async with (
+        node_with_logins(tmp_path) as node,
+        await Wire.to(node) as wire,
+        Admin(node.bootstrap_servers, **ADA) as admin,
+    ):
+        await log_in(wire)
+        await create_topic(wire, "t")
+        await admin.alter_quotas({"producer_byte_rate": 10}, user="ANONYMOUS")
+        assert [(await wire.ask(produce("t", BATCH), 9)).throttle_time_ms for _ in range(3)] == [0, 0, 0]
+
+        await admin.alter_quotas({"producer_byte_rate": 10}, user="ada")
+        assert (await wire.ask(produce("t", BATCH), 9)).throttle_time_ms > 900_000
