@@ -40,8 +40,9 @@ from targets import GROUPS, TESTS, functions_in
 KINDS = {"number", "name", "assignment.augmented", "operator.unary", "keyword", "operator", "if_expression", "omission"}
 #: Which of its tests a group runs, unless it has ``marks``.
 QUICK_MARKS = "not slow and not soak and not gateway"
-#: The CPU time of the tests that one mutant gets. A survivor's line says how many that were.
-BUDGET_S = float(os.environ.get("MUTANT_BUDGET_S", "2"))
+#: The CPU time of the tests that one mutant gets, unless its group has ``budget_s``. A survivor's line says how many
+#: tests that were.
+BUDGET_S = 2.0
 #: A group with more mutants than this gets a sample of them, always the same one.
 SAMPLE = int(os.environ.get("MUTANT_SAMPLE", "1000"))
 #: A test hangs if it takes three times as long as without the mutant, and this much more.
@@ -165,8 +166,8 @@ def first_failure(mutant, tests, longest_s):
 class Mutations:
     """A pytest plugin that tries the mutants, in place of running the tests once."""
 
-    def __init__(self, code, pattern):
-        self._code, self._pattern = code, pattern
+    def __init__(self, code, pattern, budget_s):
+        self._code, self._pattern, self._budget_s = code, pattern, budget_s
         self.counts = Counter()
 
     @pytest.hookimpl(trylast=True)
@@ -198,7 +199,7 @@ class Mutations:
             reaching.sort(key=lambda test: test[1])
             chosen, spent_s = [], 0.0
             for item, cpu_s, wall_s, _ in reaching:
-                if spent_s < BUDGET_S:
+                if spent_s < self._budget_s:
                     chosen.append((item, wall_s))
                     spent_s += cpu_s
             chosen.sort(key=lambda test: -kills[mutant.function, test[0].nodeid])
@@ -213,7 +214,9 @@ class Mutations:
 
 def main(group, pattern="", *tests):
     target = GROUPS[group]
-    mutations = Mutations(target["code"], pattern)
+    budget_s = float(os.environ.get("MUTANT_BUDGET_S", target.get("budget_s", BUDGET_S)))
+    mutations = Mutations(target["code"], pattern, budget_s)
+
     options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", target.get("marks", QUICK_MARKS)]
     paths = tests or [str(TESTS / each) for each in target["tests"]]
 

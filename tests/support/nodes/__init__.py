@@ -1,6 +1,7 @@
 """Nodes and clusters in the test's own event loop.
 
 `embedded` runs one node, and `embedded_clusters` several. `through_gateway` sends their connections to the gateway.
-Ready-made setups: `replicated_topic`, `sealed_replicas`, `tiered`, `restores`, `logins` and `tls`. Checks of a node:
-`chains`, `stored_segments`, `leftovers`, `doctor` and `live_events`. `image_mixes` has settings for the image.
+Ready-made setups: `replicated_topic`, `sealed_replicas`, `tiered`, `restores`, `sharing`, `logins` and `tls`. Checks of
+a node: `chains`, `stored_segments`, `leftovers`, `doctor` and `live_events`. `image_mixes` has settings for the image.
+`scripted_gateway` runs the gateway's forwarding in virtual time.
 """
