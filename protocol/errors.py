@@ -576,6 +576,7 @@ class LogDirNotFound(KafkaError):
 
 
 def error_for(code: int, message: str) -> KafkaError:
-    """The exception for an error code from another node."""
-    known = next((error_class for error_class in KafkaError.__subclasses__() if error_class.code == code), KafkaError)
+    """The exception for an error code from another node. A class that only inherits its code doesn't stand for it."""
+    matching = (error_class for error_class in KafkaError.__subclasses__() if vars(error_class).get("code") == code)
+    known = next(matching, KafkaError)
     return known(message)

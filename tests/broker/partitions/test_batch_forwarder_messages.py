@@ -120,6 +120,7 @@ async def test_a_refused_batch_has_the_leaders_error_and_its_invalid_records(cod
         (ConnectionLost("the reason"), TIMED_OUT, 2),
         (ResponseTimedOut("the reason"), TIMED_OUT, 2),
         (None, ErrorCode.KAFKA_STORAGE_ERROR, 0),
+        (None, ErrorCode.UNKNOWN_SERVER_ERROR, 0),
     ],
 )
 @with_skipped_waits
