@@ -79,6 +79,16 @@ def test_a_new_schema_may_refer_only_to_a_live_version_but_an_old_one_is_still_f
     assert rest.ok("POST", "/subjects/s?deleted=true", using_port(2))["id"] == old
 
 
+@pytest.mark.parametrize("target", ["port", ":.c:port"])
+def test_a_reference_within_a_context_keeps_its_subject_as_it_was_sent(rest, target):
+    references = [{"name": "Port", "subject": target, "version": 1}]
+    rest.register(":.c:port", avro(name="Port"))
+    rest.register(":.c:s", {"schema": '["null", "Port"]', "references": references})
+
+    stored = rest.get("/subjects/:.c:s/versions/1")
+    assert stored["references"] == references
+
+
 def test_a_look_up_finds_deleted_versions_only_on_request_and_registers_nothing(rest):
     assert rest.refusal("POST", "/subjects/s", avro()) == 40401
     rest.register("s", avro())
