@@ -21,7 +21,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.files import Buffer, Files
 from walrusmq.runtime.disk.recovery_table import Verdict, judge
 from walrusmq.runtime.disk.whole_files import read_exactly, read_whole, write_exactly, write_whole
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, TOPIC_ID_BYTES, PartitionFolder
@@ -93,17 +93,22 @@ class JournalFile:
     def must_grow_for(self, size_bytes: int) -> bool:
         return self.position + _FRAME.size + size_bytes > self._size_bytes
 
-    def append(self, entries: bytes) -> None:
-        """Write a frame, and sync it. If that fails, the next frame takes its place."""
+    def append(self, *parts: Buffer) -> None:
+        """Write a frame whose entries are these parts, and sync it. If that fails, the next frame takes its place."""
         files = self._files
         position = self.position
         if self._fd is None:
             self._fd = files.open(self.path, create=True)
 
-        frame = _FRAME.pack(self._cycle, len(entries), crc32c(entries, crc32c(self._cycle))) + entries
-        end = position + len(frame)
-        if end > self._size_bytes:
-            frame += bytes(-end % GROWTH_BYTES)
+        entry_bytes = sum(map(len, parts))
+        end = position + _FRAME.size + entry_bytes
+        padding = bytes(-end % GROWTH_BYTES if end > self._size_bytes else 0)
+
+        # On a slow disk, the parts add up to many megabytes. So they are copied once, and the header is filled in.
+        frame = bytearray().join([bytes(_FRAME.size), *parts, padding])
+        entries = memoryview(frame)[_FRAME.size : _FRAME.size + entry_bytes]
+        checksum = crc32c(entries, crc32c(self._cycle))
+        _FRAME.pack_into(frame, 0, self._cycle, entry_bytes, checksum)
 
         write_exactly(files, self._fd, frame, position)
         files.fdatasync(self._fd)

@@ -327,7 +327,7 @@ class Journal:
                     topic = log.folder.topic.encode()
                     parts += pack_entry(log.id, CREATED, 0, len(topic)), topic
                 parts += pack_entry(log.id, BATCHES, position, len(data)), data
-            return self._write(b"".join(parts))
+            return self._write(*parts)
 
     def list_new_files(self, logs: Iterable[OpenLog]) -> None:
         """After a round of syncs, list the journal's files and these new logs as `expected`."""
@@ -456,10 +456,10 @@ class Journal:
 
         return not self._needs_replay
 
-    def _write(self, entries: bytes) -> bool:
+    def _write(self, *parts: Buffer) -> bool:
         file = self._pair[1]
         try:
-            file.append(entries)
+            file.append(*parts)
         except Exception as error:  # even a bug mustn't end the commit thread
             if not self._is_failing:
                 logger.warning("%s can't be written, so each log is synced by itself: %s", file.path, error)

@@ -6,13 +6,23 @@ import errno
 import os
 import shutil
 import threading
+import tracemalloc
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.segments.journaled import Journaled
-from support.segments.segment_stores import TOPIC_ID, acknowledged, append, removals_done, start_store
+from support.segments.segment_stores import (
+    TOPIC_ID,
+    Image,
+    a_partition,
+    a_store,
+    acknowledged,
+    append,
+    removals_done,
+    start_store,
+)
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError
@@ -90,6 +100,22 @@ async def test_a_lone_partition_and_large_batches_need_no_journal(node):
     await node.write(0, 1, size=MAX_JOURNALED_BYTES)
     assert node.journal_sizes() == []
     await survives_a_power_loss(node)
+
+
+async def test_a_round_is_copied_only_once_on_its_way_to_the_file(tmp_path):
+    store = a_store(tmp_path)
+    data = bytes(100_000)
+    appended = [(a_partition(store, Image(), index=index).log, 0, data, ()) for index in range(50)]
+
+    tracemalloc.start()
+    try:
+        assert store.resources.commit.journal.append(appended)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert peak_bytes < 1.2 * len(appended) * len(data)
+    await store.stop()
 
 
 async def test_logs_that_the_pool_has_closed_use_the_journal_too(tmp_path, monkeypatch):
