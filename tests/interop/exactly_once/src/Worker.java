@@ -1,8 +1,10 @@
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.CommitFailedException;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -40,7 +42,7 @@ public class Worker {
             }
             consumer.subscribe(List.of(topic));
             while (true) {
-                var records = consumer.poll(Duration.ofMillis(100));
+                var records = poll(consumer);
                 records.forEach(each -> System.out.println(each.partition() + " " + each.offset()));
                 try {
                     if (isTransactional && !records.isEmpty()) {
@@ -59,6 +61,25 @@ public class Worker {
                     }
                 }
             }
+        }
+    }
+
+    /**
+     * In 4.4.0, the consumer protocol's background thread can drop a removed member's partitions while poll collects
+     * their records. The member then joins again, and reads them from the group's offsets.
+     */
+    static ConsumerRecords<String, String> poll(KafkaConsumer<String, String> consumer) {
+        try {
+            return consumer.poll(Duration.ofMillis(100));
+        } catch (IllegalStateException error) {
+            boolean wasCollecting =
+                Arrays.stream(error.getStackTrace()).anyMatch(frame -> frame.getClassName().endsWith(".FetchCollector"));
+            if (!wasCollecting || !error.getMessage().startsWith("No current assignment")) {
+                throw error;
+            }
+
+            error.printStackTrace();
+            return ConsumerRecords.empty();
         }
     }
 
