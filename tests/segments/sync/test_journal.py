@@ -102,6 +102,7 @@ async def test_a_lone_partition_and_large_batches_need_no_journal(node):
     await survives_a_power_loss(node)
 
 
+@pytest.mark.posix("on Windows, each write copies its bytes once more for ctypes")
 async def test_a_round_is_copied_only_once_on_its_way_to_the_file(tmp_path):
     store = a_store(tmp_path)
     data = bytes(100_000)
