@@ -116,7 +116,7 @@ async def test_a_response_has_the_groups_lock_duration_and_on_request_its_delive
 async def test_a_wait_ends_at_the_fetchs_time_or_at_the_nodes_limit_and_leaves_nothing_behind(node, a, monkeypatch):
     await a.fetch()
     began_s = time.monotonic()
-    assert parts_of(await a.fetch(max_wait_ms=50)) == []
+    assert parts_of(await a.fetch(max_wait_ms=30)) == []
     assert time.monotonic() - began_s > 0.02
 
     assert parts_of(await a.fetch(max_wait_ms=FOREVER_MS, min_bytes=0)) == []
@@ -225,7 +225,7 @@ async def test_an_error_is_reported_at_once_but_not_twice_in_a_row(node, monkeyp
 
 
 async def test_a_partition_that_keeps_failing_does_not_cut_the_pause_between_errors_short(node, monkeypatch):
-    monkeypatch.setattr(share_fetch, "ERROR_WAIT_MS", 50)
+    monkeypatch.setattr(share_fetch, "ERROR_WAIT_MS", 30)
     async with await Sharer.at(node) as a:
         await a.fetch()
         with monkeypatch.context() as patch:

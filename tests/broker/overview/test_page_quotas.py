@@ -32,7 +32,7 @@ async def test_a_page_over_the_quota_is_delayed_and_counted(tmp_path, monkeypatc
 
         status, _, body = await get(node, "/records?topic=t", headers=AS_ADA)
         (charged_at_s,) = charges_s
-        assert time.monotonic() - charged_at_s > 0.02
+        assert time.monotonic() - charged_at_s > 0.04
         assert status == 200
         assert node.metrics.throttled_seconds == {("consumer_byte_rate",): pytest.approx(len(body.encode()))}
 

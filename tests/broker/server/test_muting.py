@@ -89,7 +89,7 @@ async def test_a_pause_ends_by_itself(node, wire):
     await wire.ask(LARGE, 9)
 
     await wire.ask(METADATA, 9)
-    assert time.monotonic() - began_s > 0.02
+    assert time.monotonic() - began_s > 0.04
 
 
 async def test_a_change_of_the_acls_ends_no_pause(node, wire):
