@@ -102,7 +102,7 @@ class JournalFile:
 
         entry_bytes = sum(map(len, parts))
         end = position + _FRAME.size + entry_bytes
-        padding = bytes(-end % GROWTH_BYTES if end > self._size_bytes else 0)
+        padding = bytes(-end % GROWTH_BYTES if self.must_grow_for(entry_bytes) else 0)
 
         # On a slow disk, the parts add up to many megabytes. So they are copied once, and the header is filled in.
         frame = bytearray().join([bytes(_FRAME.size), *parts, padding])
