@@ -1,4 +1,3 @@
-import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -24,7 +23,7 @@ public class Copier {
             producer.initTransactions();
             consumer.subscribe(List.of(arguments[1]));
             for (int count = 1; ; ) {
-                var records = consumer.poll(Duration.ofMillis(100));
+                var records = Worker.poll(consumer);
                 if (records.isEmpty()) {
                     continue;
                 }
