@@ -38,7 +38,7 @@ def test_a_cluster_grows_to_six_nodes_loses_a_rack_gets_it_back_and_shrinks_to_t
         clients = []
         for name in CLIENTS:
             admin.create_topic(name, partitions=PARTITIONS)
-            clients.append(stack.enter_context(stock_traffic(name, first.bootstrap, name, retries_while_loading=True)))
+            clients.append(stack.enter_context(stock_traffic(name, first.bootstrap, name, retries_commits=True)))
 
         def run(*words):
             capsys.readouterr()

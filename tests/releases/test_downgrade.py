@@ -86,7 +86,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         small = {"walrus.segment.entries": "3", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
         admin.create_topic("table", partitions=1, configs=small)
         admin.create_topic("t", partitions=PARTITIONS, configs={"walrus.segment.entries": "50"})
-        with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_while_loading=True) as traffic:
+        with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_commits=True) as traffic:
             for node in nodes.nodes.values():
                 traffic.goes_on()
                 assert node.stop() == 0, node.log_text()

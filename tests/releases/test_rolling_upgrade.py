@@ -44,7 +44,7 @@ def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_replic
         idle = admin.group_offsets("idle")
         # Until the upgrade ends, offsets have one replica, so a coordinator may have to wait for a restarting node's
         # segment. librdkafka retries a commit only twice, which a restart on a busy machine outlasts.
-        with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_while_loading=True) as traffic:
+        with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_commits=True) as traffic:
             for node in nodes.nodes.values():
                 traffic.goes_on()
                 with pytest.raises(BrokerError, match=r"feature level|before replication"):

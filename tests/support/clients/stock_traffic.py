@@ -17,6 +17,11 @@ from support.waiting import eventually
 PARTITIONS = 3
 PAUSE_S = 0.02
 """Between records, so that several clients fit on a small machine."""
+COORDINATOR_NOT_READY = (
+    confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    confluent_kafka.KafkaError._WAIT_COORD,
+)
+"""librdkafka retries a commit only twice. It waits for a coordinator only once, and fails if it loses that too."""
 
 
 @dataclass
@@ -25,8 +30,8 @@ class Traffic:
 
     bootstrap: str
     topic: str
-    retries_while_loading: bool = False
-    """Whether confluent-kafka repeats a commit that has failed with COORDINATOR_LOAD_IN_PROGRESS."""
+    retries_commits: bool = False
+    """Whether confluent-kafka repeats a commit that has failed with an error in `COORDINATOR_NOT_READY`."""
     acknowledged: list[int] = field(default_factory=list)
     consumed: list[int] = field(default_factory=list)
     commits: int = 0
@@ -76,8 +81,7 @@ def _confluent_commits(consumer: confluent_kafka.Consumer, traffic: Traffic) -> 
     try:
         consumer.commit(asynchronous=False)
     except confluent_kafka.KafkaException as error:
-        is_loading = error.args[0].code() == confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS
-        if not (is_loading and traffic.retries_while_loading):
+        if not (traffic.retries_commits and error.args[0].code() in COORDINATOR_NOT_READY):
             raise
         return False
     return True
@@ -136,9 +140,9 @@ CLIENTS = {
 
 
 @contextmanager
-def stock_traffic(client: str, bootstrap: str, topic: str, *, retries_while_loading: bool = False) -> Iterator[Traffic]:
+def stock_traffic(client: str, bootstrap: str, topic: str, *, retries_commits: bool = False) -> Iterator[Traffic]:
     """At the end, assert that the client raised nothing, and that each record came once and in order."""
-    traffic = Traffic(bootstrap, topic, retries_while_loading)
+    traffic = Traffic(bootstrap, topic, retries_commits)
     with ThreadPoolExecutor(2) as threads:
         producing, consuming = running = [threads.submit(work, traffic) for work in CLIENTS[client]]
         traffic.check = lambda: next((each.result() for each in running if each.done() and each.exception()), None)
