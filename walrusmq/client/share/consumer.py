@@ -160,7 +160,11 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._is_closed = False
 
     async def start(self) -> None:
-        """Connect, and join the group. The group is sure to get all records sent after this. Raises a ClientError."""
+        """Connect, and join the group. Raises a ClientError.
+
+        The group gets all records that are sent after this. If a partition that is new to the group has no leader for
+        ``request_timeout_ms``, a warning names it: there, the group begins once the leader is back.
+        """
         if self._fetcher is not None or self._is_closed:
             self._require_fetching()
             return

@@ -12,7 +12,7 @@ import contextlib
 import logging
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Container, Set
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any
@@ -32,6 +32,7 @@ from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limi
 from walrusmq.client.share.session import OPEN, Report, Sent, ShareSession
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing.clock import perf_counter
 
 LEADERS = -1
@@ -49,6 +50,8 @@ MAX_RECORDS = 10_000
 """The most records that one fetch asks for. No broker lets a group lock more in one partition."""
 MAX_ACQUIRED = 1_000_000
 """The most offsets that one response may lock in a partition, so that a wrong range can't fill the memory."""
+MAX_NAMED = 5
+"""The most partitions that a warning names."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -157,12 +160,46 @@ class ShareFetcher:
         self._check()
 
     async def begin(self, begun: Container[TopicPartition]) -> None:
-        """Fetch once from the partitions that have no start offset yet, because Kafka sets it only in a real fetch."""
-        for node_id, partitions in self._leaders().items():
-            new = Fetchable({assigned: where for assigned, where in partitions.items() if where not in begun})
-            if new and (link := self._links.get(node_id)) is not None:
-                await asyncio.wait([self._spawn(self._fetch(link, new, 1, MAX_WAIT_S))])
-        self._check()
+        """Fetch from each partition that has no start offset yet, because Kafka sets it only in a real fetch.
+
+        If a leader has moved or is down, this retries. After the request timeout it only warns, so that the other
+        partitions are read.
+        """
+        deadline = perf_counter() + self._cluster.request_timeout_s
+        done = {assigned for assigned, where in self._member.partitions().items() if where in begun}
+        while True:
+            done |= await self._fetch_once(self._member.assigned - done)
+            self._check()
+
+            missing = self._member.assigned - done
+            if not missing:
+                return
+            if perf_counter() >= deadline or is_frozen(self._loop):
+                self._warn_of_late_start(missing)
+                return
+
+            await self._wait_for_change(TICK_S)
+
+    async def _fetch_once(self, wanted: Container[Assigned]) -> set[Assigned]:
+        """Ask the connected leaders of these partitions for one record. Returns the partitions without an error."""
+        served: set[Assigned] = set()
+        for node_id, own in self._leaders().items():
+            partitions = Fetchable({assigned: where for assigned, where in own.items() if assigned in wanted})
+            if partitions and (link := self._links.get(node_id)) is not None:
+                await asyncio.wait([self._spawn(self._fetch(link, partitions, 1, MAX_WAIT_S))])
+                if self._links.get(node_id) is link:
+                    served |= partitions.assigned - self._failing
+
+        return served
+
+    def _warn_of_late_start(self, missing: Set[Assigned]) -> None:
+        names = sorted(str(where) for assigned, where in self._member.partitions().items() if assigned in missing)
+        log.warning(
+            "share group %s may miss what is sent to %s until a leader answers, since it begins at the end. "
+            'To get all records, pass auto_offset_reset="earliest"',
+            self._member.group,
+            first_few(names, MAX_NAMED) or "its topics",
+        )
 
     async def next_records(
         self,

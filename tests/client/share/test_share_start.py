@@ -1,0 +1,67 @@
+"""A new share group gets all that is sent after `ShareConsumer.start`, even if its leaders change meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from itertools import count
+from pathlib import Path
+
+import pytest
+from support.nodes.embedded_clusters import leading, put, roll, three_nodes
+from support.timing.long_leases import LONG_LEASES
+from support.waiting import PATIENCE_S
+
+from walrusmq.client import Admin, ShareConsumer
+from walrusmq.client.share.fetcher import ShareFetcher
+
+pytestmark = pytest.mark.slow
+
+
+def before_each_fetch(monkeypatch: pytest.MonkeyPatch, disturb: Callable[[], Awaitable[None]]) -> None:
+    fetch = ShareFetcher._fetch
+
+    async def disturbed(*arguments: object) -> None:
+        await disturb()
+        await fetch(*arguments)
+
+    monkeypatch.setattr(ShareFetcher, "_fetch", disturbed)
+
+
+@pytest.mark.parametrize("moves", [0, 1, 2, 3])
+async def test_nothing_is_missed_if_the_partition_moves_during_the_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, moves: int
+) -> None:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes, Admin(nodes[0].bootstrap_servers) as admin:
+        await admin.create_topic("jobs", partitions=1)
+        await put(nodes, "jobs", b"old")
+        fetches = count()
+
+        async def move() -> None:
+            if next(fetches) < moves:
+                await roll(nodes, "jobs", leading(nodes, "jobs").node_id % 3 + 1)
+
+        before_each_fetch(monkeypatch, move)
+        async with ShareConsumer(nodes[0].bootstrap_servers, "jobs", group="workers") as consumer:
+            await put(nodes, "jobs", b"new")
+            async with asyncio.timeout(PATIENCE_S):
+                assert (await consumer.getone()).value == b"new"
+
+    assert "may miss" not in caplog.text
+
+
+async def test_a_partition_without_a_leader_is_named_and_the_others_are_read(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes, Admin(nodes[0].bootstrap_servers) as admin:
+        for topic, node_id in (("jobs", 1), ("down", 3)):
+            await admin.create_topic(topic, partitions=1, replication_factor=1)
+            await roll(nodes, topic, node_id)
+        await nodes[2].kill()
+
+        consumer = ShareConsumer(nodes[0].bootstrap_servers, "jobs", "down", group="workers", request_timeout_ms=3000)
+        async with asyncio.timeout(PATIENCE_S), consumer:
+            assert "share group workers may miss what is sent to down-0 until" in caplog.text
+
+            await put(nodes[:2], "jobs", b"new")
+            assert (await consumer.getone()).value == b"new"
