@@ -14,6 +14,7 @@ from support.waiting import PATIENCE_S
 
 from walrusmq.client import Admin, ShareConsumer
 from walrusmq.client.share.fetcher import ShareFetcher
+from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
@@ -65,3 +66,12 @@ async def test_a_partition_without_a_leader_is_named_and_the_others_are_read(
 
             await put(nodes[:2], "jobs", b"new")
             assert (await consumer.getone()).value == b"new"
+
+
+async def test_the_start_returns_before_an_outage_would_end_the_consumer(caplog: pytest.LogCaptureFixture) -> None:
+    with Broker() as broker:
+        broker.create_topic("jobs")
+        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers", unreachable_timeout_ms=4000)
+        with broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None):
+            async with consumer:
+                assert "share group workers may miss what is sent to jobs-0 until" in caplog.text

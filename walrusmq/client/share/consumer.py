@@ -162,8 +162,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     async def start(self) -> None:
         """Connect, and join the group. Raises a ClientError.
 
-        The group gets all records that are sent after this. If a partition that is new to the group has no leader for
-        ``request_timeout_ms``, a warning names it: there, the group begins once the leader is back.
+        The group gets all records that are sent after this. If a partition that is new to the group has no leader,
+        this waits up to ``request_timeout_ms``. Then a warning names it: there, the group begins once it has a leader.
         """
         if self._fetcher is not None or self._is_closed:
             self._require_fetching()
@@ -182,12 +182,17 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
             if self._reset != "earliest":
                 positions = await find_positions(self._cluster, self._group)
-                await fetcher.begin(
-                    {where for where, position in positions.items() if position.start_offset is not None}
-                )
+                begun = {where for where, position in positions.items() if position.start_offset is not None}
+                await fetcher.begin(begun, self._leader_wait_s())
         except BaseException:
             await self._shut_down()
             raise
+
+    def _leader_wait_s(self) -> float:
+        """How long `start` waits for leaders. It must return before their outage would end the consumer."""
+        if self._unreachable_timeout_s is None:
+            return self._cluster.request_timeout_s
+        return min(self._cluster.request_timeout_s, self._unreachable_timeout_s / 2)
 
     @bounded
     async def _join(self) -> None:

@@ -159,13 +159,13 @@ class ShareFetcher:
                 await asyncio.wait([self._spawn(self._fetch(link, partitions, 0, 0))])
         self._check()
 
-    async def begin(self, begun: Container[TopicPartition]) -> None:
+    async def begin(self, begun: Container[TopicPartition], timeout_s: float) -> None:
         """Fetch from each partition that has no start offset yet, because Kafka sets it only in a real fetch.
 
-        If a leader has moved or is down, this retries. After the request timeout it only warns, so that the other
-        partitions are read.
+        If a leader has moved or is down, this retries. After the timeout it only warns, so that the other partitions
+        are read.
         """
-        deadline = perf_counter() + self._cluster.request_timeout_s
+        deadline = perf_counter() + timeout_s
         done = {assigned for assigned, where in self._member.partitions().items() if where in begun}
         while True:
             done |= await self._fetch_once(self._member.assigned - done)
@@ -195,7 +195,7 @@ class ShareFetcher:
     def _warn_of_late_start(self, missing: Set[Assigned]) -> None:
         names = sorted(str(where) for assigned, where in self._member.partitions().items() if assigned in missing)
         log.warning(
-            "share group %s may miss what is sent to %s until a leader answers, since it begins at the end. "
+            "share group %s may miss what is sent to %s until a leader answers, if it begins at the end. "
             'To get all records, pass auto_offset_reset="earliest"',
             self._member.group,
             first_few(names, MAX_NAMED) or "its topics",
