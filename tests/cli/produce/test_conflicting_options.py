@@ -9,6 +9,7 @@ import pytest
 from support.seeds import seeds
 
 from walrusmq.cli.produce.csv_cells import CellReader
+from walrusmq.cli.produce.csv_options import _date_formats
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.schemas.json_schema.schema import JsonSchema
@@ -293,3 +294,7 @@ def test_content_under_another_name_does_not_become_a_tombstone():
     with pytest.raises(BadInput, match='would drop its field "payload"'):
         load('{"key": "k", "payload": "tea"}', DUMP, content_only=True, missing_value="tombstone")
     assert 'spelt "key"' in load('{"Key": "k", "value": "tea"}', DUMP, content_only=True)[1]
+
+
+def test_the_option_takes_a_day_without_a_year_on_every_python():
+    assert _date_formats(None, None, ("%d.%m.",)) == ("%d.%m.",)

@@ -10,7 +10,7 @@ from decimal import Decimal
 from functools import cache
 
 from walrusmq.cli.produce.csv_layout import NO_VALUES
-from walrusmq.cli.produce.csv_options import FINE_MARKS
+from walrusmq.cli.produce.csv_options import FINE_MARKS, YEAR_LETTERS, parse_time
 from walrusmq.cli.produce.notices import Note, warning
 from walrusmq.schemas.json_text import read_exactly, shown
 from walrusmq.schemas.schema import FieldForm, FieldKind
@@ -293,7 +293,7 @@ def _find_lost_parts(pattern: str, *, needs_date: bool) -> list[str]:
         "ignores AM and PM: with %p, write the hour as %I": "p" in letters and "I" not in letters,
         "reads 12:30 as 00:30: add %p, or write the hour as %H": "I" in letters and "p" not in letters,
         "has a day but no month: the month is %m, and %M is the minute": "d" in letters and letters.isdisjoint("mbBj"),
-        "has no year, so 1900 is sent: add the year to the cells": needs_date and letters.isdisjoint("YyGcxs"),
+        "has no year, so 1900 is sent: add the year to the cells": needs_date and letters.isdisjoint(YEAR_LETTERS),
     }
     return [f"--date-format {pattern} {loss}" for loss in applies if applies[loss]]
 
@@ -305,7 +305,7 @@ def _in_format(text: str, pattern: str) -> datetime:
         return datetime.fromtimestamp(float(text), UTC)
     if pattern == EXCEL:
         return EXCEL_EPOCH + timedelta(seconds=round(float(text) * 86_400))
-    return datetime.strptime(_with_leading_zeros(text, pattern), pattern)
+    return parse_time(_with_leading_zeros(text, pattern), pattern)
 
 
 def _with_leading_zeros(text: str, pattern: str) -> str:
@@ -336,7 +336,7 @@ def _padded(digits: str, run: str) -> str:
 def _refuse_missing_digits(text: str, patterns: Sequence[str]) -> None:
     for pattern in patterns:
         try:
-            datetime.strptime(text, pattern)
+            parse_time(text, pattern)
         except ValueError:
             continue
         raise ValueError(f"has too few digits for {pattern}: write each part with its leading zero")

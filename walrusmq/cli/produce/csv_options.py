@@ -16,6 +16,8 @@ from walrusmq.cli.parsing.commands import rare_option
 
 #: These options need a schema.
 FOR_CELLS = ("decimal", "thousands", "date_formats", "zone", "clock_change")
+#: The directives of a date pattern that give a year.
+YEAR_LETTERS = "YyGcxs"
 #: The no-break and thin spaces, and the apostrophes, with which spreadsheets group digits, and their plain forms.
 FINE_MARKS = dict.fromkeys("\xa0\u202f\u2009", " ") | dict.fromkeys("\u2019\u02bc", "'")
 
@@ -71,12 +73,20 @@ def _renamed(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> t
     return tuple(renamed.items())
 
 
+def parse_time(text: str, pattern: str) -> datetime:
+    """As strptime. From Python 3.15 on, that refuses a day without a year, where it used to assume 1900."""
+    letters = set(re.findall("%(.)", pattern))
+    if "d" in letters and letters.isdisjoint(YEAR_LETTERS):
+        return datetime.strptime(f"{text}|1900", f"{pattern}|%Y")
+    return datetime.strptime(text, pattern)
+
+
 def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ...]) -> tuple[str, ...]:
     for pattern in set(patterns) - {"raw", "%s", "excel"}:
         try:
             if "%" not in pattern or "%Z" in pattern:  # strptime reads a zone's name, and then ignores it
                 raise ValueError(pattern)
-            datetime.strptime(datetime.now(UTC).strftime(pattern), pattern)
+            parse_time(datetime.now(UTC).strftime(pattern), pattern)
         except (ValueError, re.error):
             raise click.BadParameter("it must be raw, %s, excel, or a pattern such as %d/%m/%Y, without %Z") from None
     return patterns
