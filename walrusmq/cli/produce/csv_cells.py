@@ -10,7 +10,7 @@ from decimal import Decimal
 from functools import cache
 
 from walrusmq.cli.produce.csv_layout import NO_VALUES
-from walrusmq.cli.produce.csv_options import FINE_MARKS, YEAR_LETTERS, parse_time
+from walrusmq.cli.produce.csv_options import FINE_MARKS, YEAR_LETTERS, letters_of, parse_time
 from walrusmq.cli.produce.notices import Note, warning
 from walrusmq.schemas.json_text import read_exactly, shown
 from walrusmq.schemas.schema import FieldForm, FieldKind
@@ -288,7 +288,7 @@ def _with_dates(form: FieldForm, date_formats: Sequence[str], zone: tzinfo | Non
 @cache
 def _find_lost_parts(pattern: str, *, needs_date: bool) -> list[str]:
     """strptime drops or makes up a part of the time if these don't come together."""
-    letters = set(re.findall("%(.)", pattern))
+    letters = letters_of(pattern)
     applies = {
         "ignores AM and PM: with %p, write the hour as %I": "p" in letters and "I" not in letters,
         "reads 12:30 as 00:30: add %p, or write the hour as %H": "I" in letters and "p" not in letters,

@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime, tzinfo
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 import click
@@ -73,9 +73,15 @@ def _renamed(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> t
     return tuple(renamed.items())
 
 
+@cache
+def letters_of(pattern: str) -> frozenset[str]:
+    """The directives of a date pattern, without their percent signs."""
+    return frozenset(re.findall("%(.)", pattern))
+
+
 def parse_time(text: str, pattern: str) -> datetime:
     """As strptime. From Python 3.15 on, that refuses a day without a year, where it used to assume 1900."""
-    letters = set(re.findall("%(.)", pattern))
+    letters = letters_of(pattern)
     if "d" in letters and letters.isdisjoint(YEAR_LETTERS):
         return datetime.strptime(f"{text}|1900", f"{pattern}|%Y")
     return datetime.strptime(text, pattern)
