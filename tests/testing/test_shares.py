@@ -14,7 +14,7 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Acl, Admin, Consumer, ShareConsumer, ShareRecord, blocking
-from walrusmq.client import BrokerError, ConnectError, NotAcknowledged
+from walrusmq.client import BrokerError, ConnectError, NotAcknowledged, Timeout
 from walrusmq.client.share import session
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.testing import Broker, Cluster
@@ -198,6 +198,22 @@ def test_a_worker_does_not_hang_while_the_clock_is_frozen(walrus: Broker) -> Non
         consumer.accept(consumer.getone())
         assert consumer.getmany(timeout_ms=20) == {}
     assert walrus.lag("g") == 0
+
+
+@pytest.mark.parametrize(("strict", "real_asyncio"), [(False, False), (True, True)])
+async def test_a_new_group_starts_with_a_frozen_clock(strict: bool, real_asyncio: bool) -> None:
+    with Broker(strict=strict) as broker:
+        send_each(broker, "jobs", 0)
+        with freeze_time(real_asyncio=real_asyncio):
+            async with worker(broker) as consumer:
+                assert (await consumer.getone()).offset == 0
+
+
+async def test_a_start_that_must_wait_for_a_frozen_clock_raises_with_advice() -> None:
+    with Broker(strict=True) as broker:
+        send_each(broker, "jobs", 0)
+        with freeze_time(), pytest.raises(Timeout, match=r"group g has no partition .* real_asyncio=True"):
+            await worker(broker).start()
 
 
 async def test_a_renewal_that_fails_is_tried_again(walrus: Broker, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,6 +18,7 @@ from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from walrusmq.runtime.timing.backoff import Backoff
@@ -72,6 +73,9 @@ class ShareMember:
         backoff = Backoff(FIRST_PAUSE_S, RETRY_S)
         await self._heartbeat()
         while not self.assigned:
+            if is_frozen(asyncio.get_running_loop()):
+                raise cannot_wait(f"share group {self.group} has no partition for this consumer yet")
+
             await backoff.sleep()
             await self._heartbeat()
 
