@@ -4,6 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from support.ports import BLOCK_PORTS, claim_block, own_ports
 
 CLAIM_TWO = (
@@ -20,3 +21,11 @@ def test_another_process_gets_other_ports():
 
     others = set(map(int, printed.split()))
     assert len(own | others | set(block)) == 4 * BLOCK_PORTS
+
+
+def test_a_claimed_block_is_refused_even_if_it_is_the_only_one(monkeypatch):
+    block, claim = claim_block()
+    monkeypatch.setattr("support.ports.PORTS", range(block.start, block.stop + 1))
+
+    with claim, pytest.raises(AssertionError, match="use all 1 blocks"):
+        claim_block()[1].close()

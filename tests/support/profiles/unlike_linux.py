@@ -52,12 +52,17 @@ def getaddrinfo(host, *more, **named):
     return [found for each in hosts for found in _getaddrinfo(each, *more, **named)]
 
 
+def is_tcp(sock):
+    """Only TCP ports are imitated. The options that do so would let two UDP sockets have the very same address."""
+    return sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
+
+
 def bind(self, address):
     """A port conflicts only with the very same address, and not with a wildcard.
 
     See in_pcbbind in XNU's bsd/netinet/in_pcb.c, and Microsoft's "Using SO_REUSEADDR and SO_EXCLUSIVEADDRUSE".
     """
-    if self.family not in (socket.AF_INET, socket.AF_INET6) or not address[1]:
+    if not is_tcp(self) or not address[1]:
         return _bind(self, address)
     self.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
     _bind(self, address)

@@ -109,7 +109,8 @@ async def sock_connect(loop, connection, address):
 
 def bind(self, address):
     """A restarted server gets its port back without asking for that."""
-    self.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    if unlike_linux.is_tcp(self):
+        self.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     unlike_linux.bind(self, address)
 
 
