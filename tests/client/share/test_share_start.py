@@ -12,7 +12,7 @@ from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S
 
-from walrusmq.client import Admin, ShareConsumer
+from walrusmq.client import Acl, Admin, ShareConsumer
 from walrusmq.client.share.fetcher import ShareFetcher
 from walrusmq.testing import Broker
 
@@ -75,3 +75,50 @@ async def test_the_start_returns_before_an_outage_would_end_the_consumer(caplog:
         with broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None):
             async with consumer:
                 assert "share group workers may miss what is sent to jobs-0 until" in caplog.text
+
+
+async def set_earliest(admin: Admin) -> None:
+    async with admin:
+        await admin.alter_group_configs("workers", {"share.auto.offset.reset": "earliest"})
+
+
+async def test_a_group_that_begins_at_the_first_record_waits_for_no_leader(caplog: pytest.LogCaptureFixture) -> None:
+    with Broker() as broker:
+        broker.send("jobs", b"old")
+        await set_earliest(Admin(broker.bootstrap_servers))
+        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers")
+        outage = broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None)
+
+        async with asyncio.timeout(PATIENCE_S), consumer:
+            assert "may miss" not in caplog.text
+
+            broker.send("jobs", b"new")
+            outage.cancel()
+            assert [(await consumer.getone()).value for _ in range(2)] == [b"old", b"new"]
+
+
+async def test_a_worker_that_may_not_read_the_config_waits_and_warns(caplog: pytest.LogCaptureFixture) -> None:
+    acls = [*Acl.consumer("ada", topic="jobs", group="workers"), Acl.allow("root", "ALTER_CONFIGS", group="workers")]
+    with Broker(users={"root": "a", "ada": "b"}, acls=acls) as broker:
+        broker.create_topic("jobs")
+        await set_earliest(Admin(**broker.client_config("walrusmq", "root")))
+        login = broker.client_config("walrusmq", "ada")
+        servers = login.pop("bootstrap_servers")
+        consumer = ShareConsumer(servers, "jobs", group="workers", unreachable_timeout_ms=4000, **login)
+
+        with broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None):
+            async with consumer:
+                assert "share group workers may miss what is sent to jobs-0 until" in caplog.text
+
+
+async def test_a_silent_broker_holds_up_the_lookup_of_the_config_only_until_its_timeout() -> None:
+    with Broker() as broker:
+        await set_earliest(Admin(broker.bootstrap_servers))
+        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers", request_timeout_ms=600_000)
+
+        async with consumer:
+            with broker.pause():
+                async with asyncio.timeout(PATIENCE_S):
+                    assert not await consumer._configs.begins_at_first_record(0.1)
+
+            assert await consumer._configs.begins_at_first_record(PATIENCE_S)

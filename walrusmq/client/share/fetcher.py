@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import math
 from collections import deque
@@ -159,20 +160,27 @@ class ShareFetcher:
                 await asyncio.wait([self._spawn(self._fetch(link, partitions, 0, 0))])
         self._check()
 
-    async def begin(self, begun: Container[TopicPartition], timeout_s: float) -> None:
+    async def begin(
+        self,
+        begun: Container[TopicPartition],
+        timeout_s: float,
+        begins_at_first_record: Callable[[float], Awaitable[bool]],
+    ) -> None:
         """Fetch from each partition that has no start offset yet, because Kafka sets it only in a real fetch.
 
-        If a leader has moved or is down, this retries. After the timeout it only warns, so that the other partitions
-        are read.
+        If a leader has moved or is down, this retries, unless the group begins at the first record and so can miss
+        none. After the timeout it only warns, so that the other partitions are read.
         """
         deadline = perf_counter() + timeout_s
         done = {assigned for assigned, where in self._member.partitions().items() if where in begun}
-        while True:
+        for retries in itertools.count():
             done |= await self._fetch_once(self._member.assigned - done)
             self._check()
 
             missing = self._member.assigned - done
             if not missing:
+                return
+            if not retries and await begins_at_first_record(timeout_s):
                 return
             if perf_counter() >= deadline or is_frozen(self._loop):
                 self._warn_of_late_start(missing)

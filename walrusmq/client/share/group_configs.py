@@ -1,7 +1,8 @@
-"""Sets a share group's configs from a `ShareConsumer`'s arguments, and looks up the group's delivery limit."""
+"""Sets a share group's configs from a `ShareConsumer`'s arguments, and looks up those that it must know."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 
@@ -56,19 +57,32 @@ class ShareConfigs:
                 raise
             return False  # the join will fail too, with a clearer error
 
+    async def begins_at_first_record(self, timeout_s: float) -> bool:
+        """Whether the group is known to begin at the first record. Not everyone has the right to look that up."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._look_up(RESET) == "earliest"
+        except (ClientError, TimeoutError) as error:
+            log.info("share group %s is taken to begin at the end: %r", self._group, error)
+            return False
+
     async def limit(self) -> Limit:
         """Look up the delivery limit, for brokers whose fetch responses lack it. Falls back on Kafka's default."""
         if perf_counter() >= self._ask_at:
             self._ask_at = perf_counter() + LIMIT_AGE_S
             try:
-                response = await self._cluster.ask(describe_request(GROUP, self._group))
-                config = configs_in(response, f"the configs of group {self._group}").get(LIMIT)
+                value = await self._look_up(LIMIT)
             except ClientError as error:
                 deliveries = self._limit.deliveries
                 log.info("share group %s is taken to allow %d deliveries: %s", self._group, deliveries, error)
                 if not error.is_retriable:
                     self._ask_at = math.inf
             else:
-                if config is not None and config.value is not None and config.value.isdecimal():
-                    self._limit = Limit(int(config.value), is_known=True)
+                if value is not None and value.isdecimal():
+                    self._limit = Limit(int(value), is_known=True)
         return self._limit
+
+    async def _look_up(self, name: str) -> str | None:
+        response = await self._cluster.ask(describe_request(GROUP, self._group))
+        config = configs_in(response, f"the configs of group {self._group}").get(name)
+        return None if config is None else config.value
