@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from itertools import count
 from pathlib import Path
@@ -77,15 +78,15 @@ async def test_the_start_returns_before_an_outage_would_end_the_consumer(caplog:
                 assert "share group workers may miss what is sent to jobs-0 until" in caplog.text
 
 
-async def set_earliest(admin: Admin) -> None:
+async def set_start(admin: Admin, start: str) -> None:
     async with admin:
-        await admin.alter_group_configs("workers", {"share.auto.offset.reset": "earliest"})
+        await admin.alter_group_configs("workers", {"share.auto.offset.reset": start})
 
 
 async def test_a_group_that_begins_at_the_first_record_waits_for_no_leader(caplog: pytest.LogCaptureFixture) -> None:
     with Broker() as broker:
         broker.send("jobs", b"old")
-        await set_earliest(Admin(broker.bootstrap_servers))
+        await set_start(Admin(broker.bootstrap_servers), "earliest")
         consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers")
         outage = broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None)
 
@@ -97,11 +98,40 @@ async def test_a_group_that_begins_at_the_first_record_waits_for_no_leader(caplo
             assert [(await consumer.getone()).value for _ in range(2)] == [b"old", b"new"]
 
 
+async def test_a_group_that_looks_further_back_than_the_wait_is_only_warned(caplog: pytest.LogCaptureFixture) -> None:
+    with Broker() as broker:
+        broker.send("jobs", b"old")
+        await set_start(Admin(broker.bootstrap_servers), "by_duration:PT1H")
+        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers", request_timeout_ms=600_000)
+        outage = broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None)
+
+        async with asyncio.timeout(PATIENCE_S), consumer:
+            assert "share group workers may miss what is sent to jobs-0 until" in caplog.text
+
+            outage.cancel()
+            assert (await consumer.getone()).value == b"old"
+
+
+@pytest.mark.parametrize("start", ["latest", "by_duration:PT1S"])
+async def test_a_group_that_looks_back_less_waits(start: str, caplog: pytest.LogCaptureFixture) -> None:
+    with Broker() as broker:
+        broker.create_topic("jobs")
+        await set_start(Admin(broker.bootstrap_servers), start)
+        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers")
+        broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=4)
+
+        async with asyncio.timeout(PATIENCE_S), consumer:
+            broker.send("jobs", b"new")
+            assert (await consumer.getone()).value == b"new"
+
+    assert "may miss" not in caplog.text
+
+
 async def test_a_worker_that_may_not_read_the_config_waits_and_warns(caplog: pytest.LogCaptureFixture) -> None:
     acls = [*Acl.consumer("ada", topic="jobs", group="workers"), Acl.allow("root", "ALTER_CONFIGS", group="workers")]
     with Broker(users={"root": "a", "ada": "b"}, acls=acls) as broker:
         broker.create_topic("jobs")
-        await set_earliest(Admin(**broker.client_config("walrusmq", "root")))
+        await set_start(Admin(**broker.client_config("walrusmq", "root")), "earliest")
         login = broker.client_config("walrusmq", "ada")
         servers = login.pop("bootstrap_servers")
         consumer = ShareConsumer(servers, "jobs", group="workers", unreachable_timeout_ms=4000, **login)
@@ -113,12 +143,12 @@ async def test_a_worker_that_may_not_read_the_config_waits_and_warns(caplog: pyt
 
 async def test_a_silent_broker_holds_up_the_lookup_of_the_config_only_until_its_timeout() -> None:
     with Broker() as broker:
-        await set_earliest(Admin(broker.bootstrap_servers))
+        await set_start(Admin(broker.bootstrap_servers), "earliest")
         consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers", request_timeout_ms=600_000)
 
         async with consumer:
             with broker.pause():
                 async with asyncio.timeout(PATIENCE_S):
-                    assert not await consumer._configs.begins_at_first_record(0.1)
+                    assert await consumer._configs.look_back_s(0.1) == 0
 
-            assert await consumer._configs.begins_at_first_record(PATIENCE_S)
+            assert await consumer._configs.look_back_s(PATIENCE_S) == math.inf

@@ -164,7 +164,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
         The group gets all records that are sent after this. If a partition that is new to the group has no leader,
         this waits up to ``request_timeout_ms``. Then a warning names it: there, the group begins once it has a leader.
-        It doesn't wait if it can see that the group begins at the first record.
+        It doesn't wait if it can see that the group begins further back than that, such as at the first record.
         """
         if self._fetcher is not None or self._is_closed:
             self._require_fetching()
@@ -184,7 +184,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             if self._reset != "earliest":
                 positions = await find_positions(self._cluster, self._group)
                 begun = {where for where, position in positions.items() if position.start_offset is not None}
-                await fetcher.begin(begun, self._leader_wait_s(), self._configs.begins_at_first_record)
+                await fetcher.begin(begun, self._leader_wait_s(), self._configs.look_back_s)
         except BaseException:
             await self._shut_down()
             raise

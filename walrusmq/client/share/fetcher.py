@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import logging
 import math
 from collections import deque
@@ -161,28 +160,29 @@ class ShareFetcher:
         self._check()
 
     async def begin(
-        self,
-        begun: Container[TopicPartition],
-        timeout_s: float,
-        begins_at_first_record: Callable[[float], Awaitable[bool]],
+        self, begun: Container[TopicPartition], timeout_s: float, find_look_back_s: Callable[[float], Awaitable[float]]
     ) -> None:
         """Fetch from each partition that has no start offset yet, because Kafka sets it only in a real fetch.
 
-        If a leader has moved or is down, this retries, unless the group begins at the first record and so can miss
-        none. After the timeout it only warns, so that the other partitions are read.
+        If a leader has moved or is down, this retries. After the timeout it only warns, so that the other partitions
+        are read. A group that looks further back than the timeout would gain nothing by waiting.
         """
         deadline = perf_counter() + timeout_s
         done = {assigned for assigned, where in self._member.partitions().items() if where in begun}
-        for retries in itertools.count():
+        look_back_s: float | None = None
+        while True:
             done |= await self._fetch_once(self._member.assigned - done)
             self._check()
 
             missing = self._member.assigned - done
             if not missing:
                 return
-            if not retries and await begins_at_first_record(timeout_s):
+
+            if look_back_s is None:
+                look_back_s = await find_look_back_s(timeout_s)
+            if look_back_s == math.inf:
                 return
-            if perf_counter() >= deadline or is_frozen(self._loop):
+            if look_back_s > timeout_s or perf_counter() >= deadline or is_frozen(self._loop):
                 self._warn_of_late_start(missing)
                 return
 
@@ -203,7 +203,7 @@ class ShareFetcher:
     def _warn_of_late_start(self, missing: Set[Assigned]) -> None:
         names = sorted(str(where) for assigned, where in self._member.partitions().items() if assigned in missing)
         log.warning(
-            "share group %s may miss what is sent to %s until a leader answers, if it begins at the end. "
+            "share group %s may miss what is sent to %s until a leader answers. "
             'To get all records, pass auto_offset_reset="earliest"',
             self._member.group,
             first_few(names, MAX_NAMED) or "its topics",

@@ -11,6 +11,7 @@ from walrusmq.client.configs import GROUP, configs_in, describe_request, ensure_
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.share.records import Limit
+from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 from walrusmq.runtime.timing.clock import perf_counter
 
 RESET = "share.auto.offset.reset"
@@ -57,14 +58,20 @@ class ShareConfigs:
                 raise
             return False  # the join will fail too, with a clearer error
 
-    async def begins_at_first_record(self, timeout_s: float) -> bool:
-        """Whether the group is known to begin at the first record. Not everyone has the right to look that up."""
+    async def look_back_s(self, timeout_s: float) -> float:
+        """The age of the oldest records that the group gets in a partition that is new to it. 0 if that is unknown."""
         try:
             async with asyncio.timeout(timeout_s):
-                return await self._look_up(RESET) == "earliest"
+                reset = await self._look_up(RESET) or "latest"
         except (ClientError, TimeoutError) as error:
             log.info("share group %s is taken to begin at the end: %r", self._group, error)
-            return False
+            return 0
+
+        if reset == "earliest":
+            return math.inf
+
+        duration_ms = parse_iso_duration_ms(reset.removeprefix("by_duration:"))
+        return 0 if duration_ms is None else duration_ms / 1000
 
     async def limit(self) -> Limit:
         """Look up the delivery limit, for brokers whose fetch responses lack it. Falls back on Kafka's default."""
