@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
+from walrusmq.broker.handlers.guards.needs import GROUP, READ
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.handlers.steps.share_requests import (
     NEEDS,
@@ -153,6 +154,8 @@ class _Fetch:
         key = queue.key[1:]
         if key in self.found or self._session.is_closed or self._context.connection.is_closing:
             return True
+        if not self._context.access.allows(READ, GROUP, self._session.group_id):
+            return True  # the next request gets the error, because clients don't expect it for a partition
         if queue.error is None and (self._left_records <= 0 or self._left_bytes <= 0):
             return False
 

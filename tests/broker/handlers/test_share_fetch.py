@@ -12,7 +12,7 @@ from support.waiting import until
 from support.wire import rights
 from support.wire.wire_sharer import ACCEPT, FOREVER_MS, Sharer, acquired, configure, parts_of, waiting
 
-from walrusmq import Admin
+from walrusmq import Acl, Admin
 from walrusmq.broker.handlers import share_fetch
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.shares.led_queue import LedQueue
@@ -304,3 +304,23 @@ async def test_a_topic_that_may_not_be_read_gets_no_queue_and_hides_its_partitio
 
             assert codes == [ErrorCode.TOPIC_AUTHORIZATION_FAILED] * 2
             assert members_by_partition(node) == {}
+
+
+@pytest.mark.parametrize("address", ["listen_address", "gateway_address"])
+async def test_a_waiting_member_that_loses_its_right_to_the_group_leaves_the_record_to_the_next(tmp_path, address):
+    async with (
+        sharing_node(tmp_path, gateway_listen="127.0.0.1:0", **rights.SETTINGS) as node,
+        Admin(node.bootstrap_servers) as admin,
+        Sharer(await rights.guest(getattr(node, address)), node.image.topics_by_name["t"].id, "a", "g", [0]) as a,
+        await Sharer.at(node, "b") as b,
+    ):
+        await a.fetch()
+        first = await begin_to_wait(node, a)
+        second = await begin_to_wait(node, b)
+
+        await admin.create_acls([Acl.allow("*", "read", group="g"), rights.may_not("read", group="g")])
+        await put([node], "t", b"0")
+
+        assert acquired(await first) == []
+        assert acquired(await second) == [(0, b"0", 1)]
+        assert (await a.fetch()).error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
