@@ -247,8 +247,9 @@ async def test_originals_stand_in_for_rewrites_but_not_for_new_segments(tmp_path
 
 
 async def test_a_last_upload_doesnt_wait_until_rewrites_are_due(tmp_path):
+    large = bytes(rewrites.DEFERRED_BYTES)
     async with table_node(tmp_path, remote_snapshot_interval_ms=10**6) as node:
-        for values in ({"kept": b"1", "changed": b"1"}, {"changed": b"2"}):
+        for values in ({"kept": large, "changed": b"1"}, {"changed": b"2"}):
             await write_segment(node, **values)
             await compacted(node)
         (partition,) = node.image.topics_by_name["t"].partitions
