@@ -118,6 +118,7 @@ async def test_an_empty_folder_in_place_of_the_store_gets_no_segments(tmp_path: 
         await write_segment([node])
         await only_stored([node])
         folder.rename(tmp_path / "unmounted")
+        folder.mkdir(exist_ok=True)
         await write_segment([node])
         await until(lambda: "isn't where this cluster has stored its segments" in warnings(node))
         assert holders(node) == [set(), {1}]

@@ -14,6 +14,7 @@ from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.nodes.live_events import get, watching
 from support.nodes.sealed_replicas import create, sealed, write_segment
+from support.nodes.tiered import in_folder
 from support.segments.transactional_log import abort, commit, write
 from support.waiting import until
 from support.wire.producing import put_batch
@@ -216,7 +217,7 @@ async def test_a_partition_without_a_leader_keeps_its_place_in_the_cursor(tmp_pa
 
 
 async def test_records_in_the_object_store_are_searched(tmp_path: Path) -> None:
-    store = {"remote_storage_url": f"file://{tmp_path}/bucket", "log_local_retention_bytes": 1, "monitor_check_ms": 50}
+    store = in_folder(tmp_path / "bucket", log_local_retention_bytes=1)
     async with running_node(tmp_path / "data", **store) as node:
         await create([node])
         await write_segment([node], [b"needle", b"hay"])
