@@ -29,7 +29,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 DAY_MS = 86_400_000
 RECORDS_MS = 1_700_000_000_000
-"""The timestamp of all records here."""
+"""The timestamp of the records from `put_zeros`."""
 QUICK = {"monitor_check_ms": 2, "log_retention_check_interval_ms": 2}
 
 
@@ -143,7 +143,7 @@ async def test_retention_deletes_the_segment_files(tmp_path: Path) -> None:
         clock.ms += 2 * DAY_MS
         await until(lambda: len(list(folder.glob("*.log"))) == 1)
         assert await read_all(wire, "t", offset=5) == []
-        await put_zeros(wire, size=1)
+        await put_batch(wire, encode_batch([Record(0, clock.ms, None, b"within retention")]))
         assert [offset for offset, _ in await read_all(wire, "t", offset=5)] == [5]
 
 

@@ -272,7 +272,7 @@ async def test_outstanding_requests_and_bytes_are_limited(limits: TransportLimit
     connection = one.transport._connection(2, Purpose.CONTROL)
     assert connection is not None
     assert connection.unsent_bytes <= limits.unsent_bytes
-    assert len(connection._exchange) <= limits.outstanding_requests
+    assert len(waiting) - len(refused) <= limits.outstanding_requests
     await one.stop()
     await asyncio.gather(*waiting, return_exceptions=True)
     await deaf.stop()
