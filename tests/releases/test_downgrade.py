@@ -34,7 +34,8 @@ raise SystemExit(main())
 @pytest.mark.parametrize(
     ("release", "held_level"),
     [
-        ("ba6d1c81", NEWEST_LEVEL),
+        ("5e0072b6", NEWEST_LEVEL),
+        pytest.param("ba6d1c81", NEWEST_LEVEL, marks=pytest.mark.soak),
         pytest.param("a74af07f", NEWEST_LEVEL, marks=pytest.mark.soak),
         pytest.param("f0ada5cd", 9, marks=pytest.mark.soak),
         pytest.param("72840071", 8, marks=pytest.mark.soak),
