@@ -11,7 +11,7 @@ jobs:
       matrix:
         # The part `kubernetes` skips itself here, because these runners lack cgroup v1.
         part: [lint, packages, kubernetes, containers, laptops, slow, simulation, newest, oldest]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
@@ -21,7 +21,7 @@ jobs:
       - run: sudo -E env "PATH=$PATH" .ci/run ${{ matrix.part }}
 
   readme:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     container:
       image: debian:12
       options: --init
@@ -36,8 +36,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { system: macos-latest, command: "./run-tests -m 'not slow and not soak and not containers'" }
-          - system: windows-latest
+          - { system: macos-15, command: "./run-tests -m 'not slow and not soak and not containers'" }
+          - system: windows-2025
             command: >-
               python -m pip install -r .ci/windows-packages.txt &&
               python -m pip wheel --no-deps -w dist . &&

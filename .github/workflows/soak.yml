@@ -8,7 +8,7 @@ permissions:
   contents: read
 jobs:
   soak:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 330
     steps:
       - uses: actions/checkout@v6

@@ -27,6 +27,19 @@ def test_the_workflow_runs_each_part_of_ci_once():
     assert set(used) == set(parts)
 
 
+def test_each_job_names_the_version_of_its_runner():
+    for workflow in (ROOT / ".github" / "workflows").iterdir():
+        assert "-latest" not in workflow.read_text(), workflow.name
+
+
+def test_the_image_is_published_for_arm_too():
+    steps = yaml.safe_load((ROOT / ".github" / "workflows" / "release.yml").read_text())["jobs"]["image"]["steps"]
+    options = {step["uses"].partition("@")[0]: step.get("with") for step in steps}
+
+    assert options["docker/build-push-action"]["platforms"].split(",") == ["linux/amd64", "linux/arm64"]
+    assert "docker/setup-qemu-action" in options
+
+
 def test_each_link_and_picture_of_the_description_leads_to_a_file_of_the_tag(tmp_path):
     (tmp_path / "walrusmq").mkdir()
     for name in ("README.md", "pyproject.toml", "walrusmq/__init__.py"):
