@@ -51,7 +51,7 @@ from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.messages.describe_cluster import PortSecurity
 from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.runtime.network.address import Address
-from walrusmq.runtime.timing.clock import Clock, SystemClock
+from walrusmq.runtime.timing.clocks import Clock, SystemClock
 from walrusmq.runtime.timing.waits import DeadlineTimer
 from walrusmq.segments.restarts.verdict import FolderVerdict
 

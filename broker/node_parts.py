@@ -15,7 +15,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.disk.disk_health import DiskHealth
 from walrusmq.runtime.timing.awake_clock import AwakeClock
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 

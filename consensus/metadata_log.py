@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import logging
 import random
-import time
 from collections.abc import Callable, Collection, Generator
 from dataclasses import replace
 from functools import partial
@@ -51,6 +50,7 @@ from walrusmq.consensus.raft.validation import fault_in
 from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
 from walrusmq.runtime.work.tasks import start_task
 
@@ -88,7 +88,7 @@ class MetadataLog:
         peers: Sends messages to the other members.
         on_failure: Called with a fatal error. The node must then stop.
         on_change: Called with the time after each pass, when the leader, the members or the state may have changed.
-        monotonic: The clock, in seconds.
+        monotonic: The clock, in seconds. By default, `clocks.steady_s`.
         slicer: Limits how long applying entries holds the event loop.
         snapshot_every_entries: The number of small entries between two snapshots of a small state.
         log_file_bytes: The size at which the log begins a new file.
@@ -109,7 +109,7 @@ class MetadataLog:
         peers: Peers | None = None,
         on_failure: Callable[[BaseException], None] | None = None,
         on_change: Callable[[float], None] | None = None,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] | None = None,
         slicer: TimeSlicer | None = None,
         snapshot_every_entries: int = SNAPSHOT_EVERY_ENTRIES,
         log_file_bytes: int = LOG_FILE_BYTES,
@@ -142,9 +142,9 @@ class MetadataLog:
 
         self._on_failure = on_failure
         self._on_change = on_change
-        self._monotonic = monotonic
+        self._monotonic = monotonic or clocks.steady_s
         self._proposals = Proposals()
-        self._slicer = slicer or TimeSlicer(monotonic)
+        self._slicer = slicer or TimeSlicer(self._monotonic)
         self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.report_outcome, self._slicer)
         """Its applied index never passes the core's commit index."""
 
@@ -164,7 +164,7 @@ class MetadataLog:
         self._driver: asyncio.Task[None] | None = None
         """The only task that runs passes after `start`."""
         self._timer: asyncio.TimerHandle | None = None
-        self._forwarding = Forwarding(self._config.node_id, self, peers, self._proposals, monotonic)
+        self._forwarding = Forwarding(self._config.node_id, self, peers, self._proposals, self._monotonic)
 
     @property
     def applied_index(self) -> int:

@@ -7,7 +7,6 @@ values, a callable runs at each scrape. prometheus_client is imported at the fir
 from __future__ import annotations
 
 import sys
-import time
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -18,6 +17,7 @@ from typing import Any
 
 from walrusmq.metrics import catalogue
 from walrusmq.metrics.catalogue import CATALOGUE, Metric
+from walrusmq.runtime.timing import clocks
 
 #: These label values are exported from the start, as 0. Prometheus misses the first event of a series that begins at 1.
 ROLLOVER_REASONS = (
@@ -64,7 +64,7 @@ class Distribution:
         self.total += sum(ordered)
 
 
-STARTED_AT_S = time.time()
+STARTED_AT_S = clocks.wall_s()
 """Used as the start time of the process on systems that don't report it."""
 
 LabelValues = tuple[str, ...]

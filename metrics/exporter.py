@@ -6,7 +6,6 @@ This module imports prometheus_client, which is slow to import. The node therefo
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import accumulate
@@ -25,6 +24,7 @@ from prometheus_client.registry import Collector
 from walrusmq.metrics.catalogue import Kind, Metric
 from walrusmq.metrics.counters import STARTED_AT_S, Distribution, LabelValues, Metrics, Value
 from walrusmq.runtime.limits.process import peak_bytes_and_max_files
+from walrusmq.runtime.timing import clocks
 
 END_OF_OPENMETRICS = b"# EOF\n"
 
@@ -70,7 +70,7 @@ class _PortableProcess(Collector):
     """The metrics of this process where there is no /proc, as on macOS."""
 
     def collect(self) -> Iterable[Family]:
-        yield CounterMetricFamily("process_cpu_seconds_total", "User and system CPU time.", time.process_time())
+        yield CounterMetricFamily("process_cpu_seconds_total", "User and system CPU time.", clocks.process_cpu_s())
         yield GaugeMetricFamily("process_start_time_seconds", "When WalrusMQ was loaded, since 1970.", STARTED_AT_S)
         if usage := peak_bytes_and_max_files():
             peak_bytes, max_files = usage

@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 
-from walrusmq.runtime.timing.clock import is_dated
+from walrusmq.runtime.timing.clocks import is_dated
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.transactions import Aborts
 from walrusmq.segments.segment import SealedSegment

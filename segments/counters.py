@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 MAX_RECENT_SYNCS = 256
 """How many syncs are buffered before the metrics are updated.
@@ -68,12 +68,12 @@ class StoreCounters:
 
     def begin_sync(self) -> float:
         """Record that the calling thread begins a sync. Returns the start time, for `end_sync`."""
-        started = self.sync_began_at = perf_counter()
+        started = self.sync_began_at = clocks.steady_s()
         return started
 
     def end_sync(self, started: float) -> float:
         """Count the sync, and return how long it took."""
-        seconds = perf_counter() - started
+        seconds = clocks.steady_s() - started
         self.sync_began_at = 0.0
         self.sync_seconds += seconds
         self.syncs += 1
@@ -83,4 +83,4 @@ class StoreCounters:
         """The time spent in syncs so far, including one that is still running."""
         finished_s = self.sync_seconds
         began_at = self.sync_began_at
-        return finished_s + (perf_counter() - began_at if began_at else 0.0)
+        return finished_s + (clocks.steady_s() - began_at if began_at else 0.0)

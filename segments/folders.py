@@ -9,7 +9,7 @@ import logging
 from collections.abc import Container
 from functools import partial
 
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.partition_folder import PartitionFolder, folder_name, parse_folder_name
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
@@ -77,7 +77,7 @@ class PartitionFolders:
 
     def begin_shutdown(self) -> None:
         """Begin all removals now, and limit their time, because the node stops."""
-        self._removes_until_s = perf_counter() + STOP_REMOVALS_S
+        self._removes_until_s = clocks.steady_s() + STOP_REMOVALS_S
         self._resources.removals.start_now()
 
     def clear_strays(self, known: Container[PartitionKey], deleted_topics: Container[bytes]) -> None:
@@ -134,5 +134,5 @@ class PartitionFolders:
 
     def _remove_deleted(self, path: str) -> None:
         """Remove a deleted topic's folder, unless the shutdown has used up `STOP_REMOVALS_S`. Runs on a thread."""
-        if perf_counter() < self._removes_until_s:
+        if clocks.steady_s() < self._removes_until_s:
             self._files.remove_tree(path)

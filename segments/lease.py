@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from math import inf
 
@@ -18,7 +17,7 @@ class Lease:
 
     __slots__ = ("is_paused", "now_s", "valid_until_s")
 
-    def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, now_s: Callable[[], float]) -> None:
         self.now_s = now_s
         self.is_paused = False
         """Whether only markers are appended, because of a last upload to the object store."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from walrusmq.protocol.records.compression import CodecMissing
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -19,7 +19,7 @@ _quiet_until_s: dict[tuple[str, str], float] = {}
 def warn_of(error: CodecMissing, consequence: str) -> None:
     """Log what to install, unless that was logged recently. `consequence` is a fixed text. Called on any thread."""
     key = (str(error), consequence)
-    now_s = perf_counter()
+    now_s = clocks.steady_s()
     if now_s >= _quiet_until_s.get(key, now_s):
         _quiet_until_s[key] = now_s + REPEAT_AFTER_S
         logger.warning("%s: %s", consequence, error)

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, Protocol
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.disk.files import Files
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.runtime.work.background import Background, BackgroundPool
 from walrusmq.segments.counters import StoreCounters

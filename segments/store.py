@@ -11,7 +11,7 @@ from functools import partial
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.disk.files import Files
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.counters import StoreCounters

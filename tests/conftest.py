@@ -31,6 +31,7 @@ from support.skips import (  # noqa: F401 (hooks)
 )
 from support.systems import IS_LINUX
 from support.timing.more_time import MORE_TIME
+from support.timing.virtual_time import virtual_time  # noqa: F401 (a fixture)
 from support.waiting import PATIENCE_S
 
 import walrusmq

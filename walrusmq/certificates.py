@@ -8,12 +8,13 @@ import re
 import tempfile
 from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from walrusmq._extras import the_extra
 from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -146,7 +147,9 @@ class _Issuer:
 
         key = self._key(self._files.key)
         name = _name(f"WalrusMQ CA {os.urandom(4).hex()}")
-        builder = _builder(name, name, key, datetime.now(UTC) + timedelta(days=max(CA_DAYS, self._days)), is_ca=True)
+        builder = _builder(
+            name, name, key, clocks.wall_datetime() + timedelta(days=max(CA_DAYS, self._days)), is_ca=True
+        )
         identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
         self._sign(builder.add_extension(identifier, critical=False), key, self._files.certificate)
 
@@ -162,9 +165,9 @@ class _Issuer:
         ca_key = self._key(self._files.key)
         if ca.public_key() != ca_key.public_key():
             raise CertificateError(f"{self._files.key} isn't the key of {self._files.certificate}")
-        if ca.not_valid_after_utc < datetime.now(UTC):
+        if ca.not_valid_after_utc < clocks.wall_datetime():
             raise CertificateError(f"the CA {self._files.certificate} has expired: make a new one in an empty folder")
-        until = min(datetime.now(UTC) + timedelta(days=self._days), ca.not_valid_after_utc)
+        until = min(clocks.wall_datetime() + timedelta(days=self._days), ca.not_valid_after_utc)
         builder = _builder(_name(name), ca.subject, self._key(pair.key), until, is_ca=False)
         usages = [Usage.CLIENT_AUTH] if hosts is None else [Usage.SERVER_AUTH, Usage.CLIENT_AUTH]
         identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
@@ -223,7 +226,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(datetime.now(UTC) - BACKDATED)
+        .not_valid_before(clocks.wall_datetime() - BACKDATED)
         .not_valid_after(until)
         .add_extension(x509.BasicConstraints(ca=is_ca, path_length=0 if is_ca else None), critical=True)
         .add_extension(usage, critical=True)

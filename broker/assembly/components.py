@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.security.authorizer import Authorizer
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.disk.files import Files
-    from walrusmq.runtime.timing.clock import Clock
+    from walrusmq.runtime.timing.clocks import Clock
     from walrusmq.runtime.timing.waits import Deadlines
 
 

@@ -29,7 +29,7 @@ from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopic
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.disk.files import Files
-from walrusmq.runtime.timing.clock import is_ahead, is_dated
+from walrusmq.runtime.timing.clocks import is_ahead, is_dated
 from walrusmq.runtime.work.background import Background, Pace
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import crossing_aborts

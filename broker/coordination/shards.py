@@ -32,7 +32,7 @@ from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.timing.backoff import Backoff
-from walrusmq.runtime.timing.clock import AHEAD_MS
+from walrusmq.runtime.timing.clocks import AHEAD_MS
 from walrusmq.runtime.timing.waits import Alarms, Deadlines, Deferred
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.segment import OpenSegment

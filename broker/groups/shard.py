@@ -56,7 +56,7 @@ from walrusmq.protocol.messages.group_records import (
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.transaction_admission import Origin
 

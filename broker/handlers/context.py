@@ -29,7 +29,7 @@ from walrusmq.protocol.errors import UnsupportedVersion
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing.awake_clock import AwakeClock
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.runtime.timing.waits import Deadlines
 from walrusmq.runtime.work.tasks import SharedWork

@@ -7,11 +7,11 @@ long the node takes to get that far. Requests pay only for the counters.
 from __future__ import annotations
 
 import logging
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer, batches
 from walrusmq.runtime.work.tasks import Tasks
 
@@ -74,12 +74,12 @@ class LoadWatch:
         self._searched_s = 0.0
         self._searches = 0
 
-        self._older = Snapshot(self._monotonic(), time.thread_time(), {})
+        self._older = Snapshot(self._monotonic(), clocks.thread_cpu_s(), {})
         self._newer = self._older
 
     def start(self) -> None:
         """Start the timer."""
-        self._older = Snapshot(self._monotonic(), time.thread_time(), {})
+        self._older = Snapshot(self._monotonic(), clocks.thread_cpu_s(), {})
         self._newer = self._older
         self._tasks.every(self._pause_s, lambda: self._slicer.run(self._sample()), "measuring the load")
 
@@ -95,7 +95,7 @@ class LoadWatch:
     @property
     def cpu_share(self) -> float:
         """The share of one core that the event loop has used in the last seconds."""
-        return (time.thread_time() - self._older.cpu_s) / max(self._monotonic() - self._older.at_s, RATE_S)
+        return (clocks.thread_cpu_s() - self._older.cpu_s) / max(self._monotonic() - self._older.at_s, RATE_S)
 
     def connections(self) -> list[Connection]:
         """The connections to the node and to its gateway."""
@@ -130,7 +130,7 @@ class LoadWatch:
             yield from self._take_snapshot()
 
     def _take_snapshot(self) -> Steps[None]:
-        snapshot = Snapshot(self._monotonic(), time.thread_time(), {})
+        snapshot = Snapshot(self._monotonic(), clocks.thread_cpu_s(), {})
         for batch in batches(self.connections(), CONNECTIONS_PER_STEP):
             snapshot.traffic.update((connection.activity.number, _counters(connection)) for connection in batch)
             yield

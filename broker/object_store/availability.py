@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.runtime.timing.clock import Clock
+    from walrusmq.runtime.timing.clocks import Clock
 
 CHECK_S = 10.0
 FAILING_CHECK_S = 1.0

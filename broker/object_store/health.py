@@ -7,7 +7,7 @@ import logging
 from walrusmq.broker.object_store.bucket import Rejected, UnreadableCopy
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.limits.log_budget import LogInterval
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 
 logger = logging.getLogger("walrusmq.store")
 

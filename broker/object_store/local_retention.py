@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.timing.clock import is_dated
+from walrusmq.runtime.timing.clocks import is_dated
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.leader.partition_lookups import written_ms
 from walrusmq.segments.log.producer_files import save_producers

@@ -45,7 +45,7 @@ from walrusmq.broker.object_store.snapshot_objects import (
 from walrusmq.broker.object_store.stale_partitions import PreviousSnapshot
 from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.segments.rollover_reason import RolloverReason
 

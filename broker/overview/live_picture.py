@@ -11,7 +11,6 @@ import json
 import logging
 from collections.abc import AsyncGenerator
 from dataclasses import replace
-from time import time
 from typing import Any
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
@@ -54,6 +53,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.sockets import is_wildcard
 from walrusmq.runtime.text.shell_commands import aim
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import end_task, start_task
 
 logger = logging.getLogger("walrusmq.overview")
@@ -286,7 +286,7 @@ class LivePicture:
         unstored_ms = max((report.unstored_age_ms for report in activity.nodes.values()), default=-1)
 
         return {
-            "time": time(),
+            "time": clocks.wall_s(),
             "findings": [
                 {
                     "verdict": finding.verdict,

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.timing.awake_clock import AwakeClock
-    from walrusmq.runtime.timing.clock import Clock
+    from walrusmq.runtime.timing.clocks import Clock
     from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")

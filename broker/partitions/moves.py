@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 from walrusmq.broker.metadata.image_parts import RolledOver
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import EPOCH_RAISING_REASONS
 
@@ -31,7 +31,7 @@ class Moves:
 
     def note_rack_reader(self) -> None:
         """Record that a consumer reads from a follower now."""
-        self._rack_reader_s = perf_counter()
+        self._rack_reader_s = clocks.steady_s()
 
     def rolled_over(self, topic_id: bytes, index: int, reason: int, rolled: RolledOver) -> None:
         """Record that a partition has opened a new segment, on any node."""
@@ -60,7 +60,7 @@ class Moves:
         franz-go waits half an hour for a preferred replica that has died, unless the leader or its epoch changes.
         Internal topics are left out, because a coordinator loads its state again in a new epoch.
         """
-        return perf_counter() - self._rack_reader_s < RACK_READER_S and not config.is_reserved
+        return clocks.steady_s() - self._rack_reader_s < RACK_READER_S and not config.is_reserved
 
     def begin_redirecting(self) -> None:
         """Stop forwarding for moved partitions, so that clients find the new leaders before this node shuts down."""

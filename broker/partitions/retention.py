@@ -21,7 +21,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.limits.log_budget import LogBudget
-from walrusmq.runtime.timing.clock import Clock, is_ahead
+from walrusmq.runtime.timing.clocks import Clock, is_ahead
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.chain import find_retention_start
 from walrusmq.segments.leader.partition import Partition

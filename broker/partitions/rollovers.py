@@ -29,7 +29,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.runtime.limits.log_budget import LogBudget
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import start_task
 from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -398,7 +398,7 @@ def _urgency(partition: Partition, reason: RolloverReason) -> Urgency:
 
     if partition.is_open:
         followers = partition.followers if reason is RolloverReason.REPLICA_LOST else None
-        is_recent = followers is not None and perf_counter() - followers.written_s < BUSY_S
+        is_recent = followers is not None and clocks.steady_s() - followers.written_s < BUSY_S
         return Urgency.RECENT if is_recent else Urgency.UNHURRIED
 
     is_busy = reason.implies(Effect.PRODUCERS_WAIT) or partition.high_watermark < partition.log.end_offset

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from collections import Counter
 from collections.abc import Iterable
 from itertools import product
@@ -19,6 +18,7 @@ from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Pace
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.framing import Framed, unframe
@@ -68,16 +68,16 @@ class SchemaCache:
 
     async def find(self, registry: SchemaRegistry, permissions: object, named: int | UUID) -> tuple[str, Schema]:
         """A schema's type, and the schema. Raises RegistryError, InvalidSchema and MissingExtra."""
-        if time.monotonic() < self._failing_until_s:
+        if clocks.steady_s() < self._failing_until_s:
             raise RegistryUnavailable(self._failure)
         try:
             text = await registry.schema(named)
             kept = self._kept.pop((permissions, text), None)
-            if kept is None or kept.until_s <= time.monotonic():
-                kept = CachedSchema(await parsed(registry, text), time.monotonic() + KEPT_S)
+            if kept is None or kept.until_s <= clocks.steady_s():
+                kept = CachedSchema(await parsed(registry, text), clocks.steady_s() + KEPT_S)
         except RegistryUnavailable as error:
             self._failure = str(error)
-            self._failing_until_s = time.monotonic() + KEPT_S
+            self._failing_until_s = clocks.steady_s() + KEPT_S
 
             raise
         self._kept[permissions, text] = kept
@@ -122,7 +122,7 @@ class Decoder:
 
         self._lookups[is_key] += 1
         self._schemas[named] = None
-        began_s = time.monotonic()
+        began_s = clocks.steady_s()
         try:
             async with asyncio.timeout(self._lookups_s):
                 self._schemas[named] = await self._memory.find(self._registry, self._permissions, named)
@@ -135,7 +135,7 @@ class Decoder:
         except TimeoutError:
             self._report_problem(f"it took too long to get schema {named}")
 
-        self._lookups_s -= time.monotonic() - began_s
+        self._lookups_s -= clocks.steady_s() - began_s
 
     def decode(self, record: Record, *, is_key: bool) -> Decoded | None:
         """The key or the value as JSON, if it fits a schema that `learn` has found."""
@@ -151,13 +151,13 @@ class Decoder:
             return None
 
         schema_type, schema = found
-        began_s = time.monotonic()
+        began_s = clocks.steady_s()
         try:
             text = self._as_json(schema.decode(framed.payload, as_json=True))
         except DoesNotFit:
             return None  # the data only happens to begin like a schema id
         finally:
-            self._decoding_s -= time.monotonic() - began_s
+            self._decoding_s -= clocks.steady_s() - began_s
 
         return Decoded(framed.schema if isinstance(framed.schema, int) else str(framed.schema), schema_type, text)
 

@@ -13,7 +13,7 @@ from walrusmq.broker.registry.names import within
 from walrusmq.broker.registry.shard import RegistryShard, Version
 from walrusmq.broker.registry.worker_process import WorkerLost, WorkerNotStarted, WorkerProcess, WorkerTooSlow
 from walrusmq.protocol.errors import NotCoordinator
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Background
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.limits import MAX_DEPTH
@@ -120,7 +120,7 @@ class Parser:
             try:
                 return self._call_process(method, arguments, MAX_ATTEMPTS)
             except WorkerNotStarted as error:
-                self._may_start_s = perf_counter() + RESTART_AFTER_S
+                self._may_start_s = clocks.steady_s() + RESTART_AFTER_S
                 logger.warning("No process can parse schemas (%s). A thread stands in for it.", error)
         return method(self._sources, *arguments)
 
@@ -150,7 +150,7 @@ class Parser:
 
     def _needs_process(self, arguments: tuple[Any, ...]) -> bool:
         """Count this call's bytes, and return whether the current second has had too many for the thread."""
-        now_s = perf_counter()
+        now_s = clocks.steady_s()
         if int(now_s) != self._second:
             self._second = int(now_s)
             self._bytes_in_second = 0

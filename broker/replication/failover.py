@@ -60,8 +60,8 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, N
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.backoff import Backoff
-from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.runtime.work.tasks import Tasks, start_task
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.chain import find_retention_start
@@ -190,7 +190,7 @@ class Failover:
         topic = self._image.topics.get(key[0])
         if topic is not None and is_internal(topic.name):
             return Urgency.COORDINATOR
-        return Urgency.BUSY if perf_counter() - self._written_s(key) < BUSY_S else Urgency.IDLE
+        return Urgency.BUSY if clocks.steady_s() - self._written_s(key) < BUSY_S else Urgency.IDLE
 
     def _written_s(self, key: PartitionKey) -> float:
         follower = self._store.followed.get(key)

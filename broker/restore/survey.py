@@ -25,7 +25,7 @@ from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import first_few
-from walrusmq.runtime.timing.clock import is_ahead, is_dated
+from walrusmq.runtime.timing.clocks import is_ahead, is_dated
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:

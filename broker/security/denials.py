@@ -10,7 +10,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.acls import Operation, ResourceType
 from walrusmq.runtime.limits.log_budget import LogBudget, LogInterval
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 
 logger = logging.getLogger("walrusmq.authorizer")
 

@@ -15,7 +15,7 @@ from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.network.address import address_text, is_loopback
 from walrusmq.runtime.network.sockets import has_hung_up, without_twin
 from walrusmq.runtime.system import system
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.tls import channel_binding
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 

@@ -43,7 +43,7 @@ from walrusmq.protocol.foreign import foreign_protocol
 from walrusmq.runtime.limits.log_budget import LogBudget, LogInterval
 from walrusmq.runtime.network.sockets import set_low_water
 from walrusmq.runtime.system import system
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.login import Login

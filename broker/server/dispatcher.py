@@ -38,7 +38,7 @@ from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, T
 from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.limits.log_budget import shortened
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.runtime.work.background import import_missing

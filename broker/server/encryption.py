@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ from walrusmq.broker.server.ports import Port
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.listeners import client_ports, refuse_incomplete_tls, tls_setting
 from walrusmq.runtime.limits.log_budget import LogInterval
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
@@ -226,7 +226,7 @@ class Encryption:
     def _warn_of_expiry(self) -> None:
         from walrusmq.runtime.tls.credentials import day_of
 
-        now_s = time.time()
+        now_s = clocks.wall_s()
         for path, at_s in self.expiries_s.items():
             if at_s - now_s < EXPIRY_WARNING_S and self._expiry_warnings.admit(now_s, path):
                 logger.warning("the certificate in %s is only valid until %s: renew it", path, day_of(at_s))

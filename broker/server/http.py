@@ -24,6 +24,7 @@ from walrusmq._pickling import PicklableError
 from walrusmq.broker.server.ports import ACCEPT_BACKLOG, ANONYMOUS
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.network.sockets import LOCALHOST_IN_IPV4, bound_sockets, close_soon, has_closed, without_twin
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import Tasks, end_task, start_task
 
 if TYPE_CHECKING:
@@ -224,7 +225,7 @@ def encode_response(response: HttpResponse, *, with_body: bool, keeps_alive: boo
     """The response's bytes; ``with_body`` is false for an answer to HEAD, which has the headers only."""
     lines = [
         f"HTTP/1.1 {response.status} {HTTPStatus(response.status).phrase}",
-        f"Date: {http_date(time.time())}",
+        f"Date: {http_date(clocks.wall_s())}",
         f"Content-Type: {response.content_type}",
         *([f"Content-Length: {len(response.body)}"] if response.stream is None else []),
         "Cache-Control: no-store",
@@ -571,7 +572,7 @@ class HttpServer:
 
     def refused(self, peer: str, why: str) -> None:
         """Log a refusal, with rate limiting."""
-        more = self._refusal_lines.admit(time.monotonic())
+        more = self._refusal_lines.admit(clocks.steady_s())
         if more is not None:
             logger.info("refused %s on the HTTP port: %s%s", peer, why, more)
 

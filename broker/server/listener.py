@@ -19,7 +19,7 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.runtime.limits.log_budget import LogBudget, LogInterval
 from walrusmq.runtime.network.sockets import IPV6_LOOPBACK, has_closed
 from walrusmq.runtime.timing.awake_clock import AwakeClock
-from walrusmq.runtime.timing.clock import Clock
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.runtime.timing.time_slicer import FIRST_S, TimeSlicer
 from walrusmq.runtime.work.tasks import aligned_delay_s, end_task, start_task
 

@@ -31,7 +31,7 @@ from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.text.shell_commands import command
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import FairThreads
 
 if TYPE_CHECKING:
@@ -180,19 +180,19 @@ class Logins:
         after many failures from an address, its correct passwords are delayed too.
         """
         delay_s = self.rules.failure_delay_ms / 1000
-        if (self._forgiven_at.get(host, 0.0) - perf_counter()) * FAILURES_PER_S > FAILURE_BURST:
+        if (self._forgiven_at.get(host, 0.0) - clocks.steady_s()) * FAILURES_PER_S > FAILURE_BURST:
             await asyncio.sleep(min(delay_s * HELD_BACK_DELAYS, self.rules.timeout_ms / 1000 * HELD_BACK_FRACTION))
-        answer_at = perf_counter() + delay_s
+        answer_at = clocks.steady_s() + delay_s
         try:
             yield
         except Refused as refusal:
             self._count_guess(host)
             self.report_failure(mechanism, host, refusal.logged)
-            await asyncio.sleep(answer_at - perf_counter())
+            await asyncio.sleep(answer_at - clocks.steady_s())
             raise SaslAuthenticationFailed(f"Authentication failed: {refusal}") from None
 
     def _count_guess(self, host: str) -> None:
-        now_s = perf_counter()
+        now_s = clocks.steady_s()
         forgiven_at = max(now_s, self._forgiven_at.get(host, 0.0)) + 1 / FAILURES_PER_S
         self._forgiven_at[host] = min(forgiven_at, now_s + 2 * FAILURE_BURST / FAILURES_PER_S)
 
@@ -208,7 +208,7 @@ class Logins:
 
     def log(self, line: str) -> None:
         """Log a warning about a client that hasn't logged in. The number of such lines is limited."""
-        more = self._lines.admit(perf_counter())
+        more = self._lines.admit(clocks.steady_s())
         if more is not None:
             logger.warning("%s%s", line, more)
 

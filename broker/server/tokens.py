@@ -8,7 +8,6 @@ import json
 import logging
 import re
 import threading
-import time
 import urllib.request
 from concurrent.futures import Future
 from http.client import HTTPException
@@ -24,7 +23,7 @@ from cryptography.x509 import load_pem_x509_certificate
 from walrusmq.broker.server.login_rules import TokenRules
 from walrusmq.broker.server.mechanisms import Refused
 from walrusmq.runtime.text.saved_text import read_text
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 logger = logging.getLogger("walrusmq.logins")
 
@@ -80,7 +79,7 @@ def verify(token: str, keys: list[Key], rules: TokenRules) -> tuple[str, float]:
         claims = _claims(token, keys, rules)
         if any(type(claims.get(name, 0)) not in (int, float) for name in ("exp", "nbf", "iat")):
             raise Refused("a time in the token isn't a number")  # RFC 7519, section 2
-        left_s = int(claims["exp"]) - time.time()
+        left_s = int(claims["exp"]) - clocks.wall_s()
     except jwt.MissingRequiredClaimError as error:
         raise Refused(f"the token lacks the claim {error.claim}") from None
     except (jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError) as error:
@@ -190,22 +189,22 @@ class IssuerKeys:
     @property
     def is_old(self) -> bool:
         """Whether the keys should be loaded again."""
-        return perf_counter() - self._loaded_at >= self._refresh_s
+        return clocks.steady_s() - self._loaded_at >= self._refresh_s
 
     def load(self) -> None:
         """Load the keys. This blocks. Raises OSError, ValueError or HTTPException."""
         self.keys = read_keys(self._fetch() if self.is_remote else read_text(self._path()))
-        self._loaded_at = perf_counter()
+        self._loaded_at = clocks.steady_s()
 
     async def reload(self) -> None:
         """Load the keys, unless that was just tried. If loading fails or is slow, the current keys stay in use."""
-        if (self._loading is None or self._loading.done()) and perf_counter() - self._tried_at >= self._pause_s:
-            self._tried_at = perf_counter()
+        if (self._loading is None or self._loading.done()) and clocks.steady_s() - self._tried_at >= self._pause_s:
+            self._tried_at = clocks.steady_s()
             self._loading = loading = Future[None]()
             loading.set_running_or_notify_cancel()
             # a daemon, so that a server that hangs can't hold up the node's stop
             threading.Thread(target=self._reload, args=(loading,), name="walrus-keys", daemon=True).start()
-        left_s = self._tried_at + LOAD_TIMEOUT_S - perf_counter()
+        left_s = self._tried_at + LOAD_TIMEOUT_S - clocks.steady_s()
         if self._loading is not None and not self._loading.done() and left_s > 0:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(asyncio.wrap_future(self._loading), left_s)

@@ -43,7 +43,7 @@ from walrusmq.protocol.messages.internal.claim_transactions import (
     OpenInPartition,
 )
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker
-from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue

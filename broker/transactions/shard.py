@@ -26,7 +26,7 @@ from walrusmq.broker.transactions.transaction import (
     transaction_record,
 )
 from walrusmq.protocol.errors import ConcurrentTransactions, KafkaError, PolicyViolation
-from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.transactions")

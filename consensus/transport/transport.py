@@ -41,9 +41,9 @@ from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.system import native
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 from walrusmq.runtime.timing.backoff import Backoff
-from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import HandshakeAbandoned, TlsDialer
 from walrusmq.runtime.work.tasks import Tasks
@@ -86,7 +86,7 @@ class Transport:
         self._secret = secret
         self._limits = limits or TransportLimits()
         self._times = times or TransportTimes()
-        self._awake = awake or AwakeClock(perf_counter)
+        self._awake = awake or AwakeClock(clocks.steady_s)
         self._jitter = jitter
 
         self._acceptor = Acceptor(

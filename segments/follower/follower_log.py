@@ -18,7 +18,7 @@ from walrusmq.protocol.records.header import TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.disk.whole_files import write_exactly
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.leader.partition import SLOW_WRITE_S
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
 from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES, RecoveryPoint
@@ -88,7 +88,7 @@ class FollowerLog:
         """The error that makes `append` ignore batches, or None. After a failed write, `retry` clears it."""
         self.on_failed_sync = on_failed_sync
         self.written_s = 0.0
-        """When the last batches arrived, by `perf_counter`."""
+        """When the last batches arrived, by `clocks.steady_s`."""
 
         self._place = LogPlace.of_open(log.segment, log.segment.first_offset + MAX_RELATIVE_OFFSET + 1, 0)
         self._is_closed = False
@@ -110,7 +110,7 @@ class FollowerLog:
 
         self.received_position += len(batches)
         resources = self._resources
-        self.written_s = perf_counter()
+        self.written_s = clocks.steady_s()
         if self._queued or self.log.lacks_file or len(batches) > MAX_INLINE_BYTES or resources.slow_writes.is_slow():
             self._queued.append(bytes(batches))
             if len(self._queued) == 1:
@@ -123,7 +123,7 @@ class FollowerLog:
             self._write_failed(error)
             return
 
-        if (seconds := perf_counter() - self.written_s) > SLOW_WRITE_S:
+        if (seconds := clocks.steady_s() - self.written_s) > SLOW_WRITE_S:
             resources.slow_writes.report_slow(self, seconds)
         self._advance(memoryview(batches))
 
@@ -228,9 +228,9 @@ class FollowerLog:
         try:
             if has_leftover:
                 files.ftruncate(fd, position)
-            started_s = perf_counter()
+            started_s = clocks.steady_s()
             write_exactly(files, fd, batches, position)
-            return folders, perf_counter() - started_s
+            return folders, clocks.steady_s() - started_s
         finally:
             files.close(fd)
 

@@ -40,7 +40,7 @@ from walrusmq.protocol.records.header import (
     parse_header,
 )
 from walrusmq.protocol.records.markers import read_marker
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.leader.rollover_thresholds import IMMEDIATELY, MAX_ENTRIES, Thresholds
 from walrusmq.segments.leader.transaction_admission import Origin
@@ -102,7 +102,7 @@ class Followers(Protocol):
     copied: Boundary
     """How far all followers have acknowledged the log. `Partition.raise_high_watermark` is called when it advances."""
     written_s: float
-    """When the last batch was sent, by `perf_counter`."""
+    """When the last batch was sent, by `clocks.steady_s`."""
 
     def send(self, batch: memoryview) -> None:
         """Send the followers the batch that was just appended."""
@@ -291,13 +291,13 @@ class Partition(ReadablePartition):
         validated = validate(self, batch, now_ms, origin)
         if type(validated) is Appended:
             return validated
-        started = perf_counter()
+        started = clocks.steady_s()
         try:
             self.log.write(batch)
         except OSError as error:
             raise self.write_failed(validated, error, now_ms) from error
-        if perf_counter() - started > SLOW_WRITE_S:
-            self.resources.slow_writes.report_slow(self, perf_counter() - started)
+        if clocks.steady_s() - started > SLOW_WRITE_S:
+            self.resources.slow_writes.report_slow(self, clocks.steady_s() - started)
         return self.finish_append(batch, validated, now_ms, sender)
 
     def finish_append(

@@ -12,7 +12,7 @@ from walrusmq.protocol.errors import (
     KafkaStorageError,
 )
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.timing.clock import is_dated
+from walrusmq.runtime.timing.clocks import is_dated
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.reads.lookups import first_in_chain, first_in_log

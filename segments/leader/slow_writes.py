@@ -20,7 +20,7 @@ from functools import partial
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.disk.whole_files import write_exactly
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Background
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.leader.partition import SLOW_WRITE_S, Partition
@@ -58,11 +58,11 @@ class _Write:
 
     def run(self, files: Files) -> None:
         """Write the batch. Runs on the thread. Raises OSError."""
-        started = perf_counter()
+        started = clocks.steady_s()
         try:
             write_exactly(files, self.handle.fd, self.batch, self.position)
         finally:
-            self.seconds = perf_counter() - started
+            self.seconds = clocks.steady_s() - started
 
 
 class SlowWrites:
@@ -103,7 +103,7 @@ class SlowWrites:
         if seconds < STALL_S:
             return False
 
-        now_s = perf_counter()
+        now_s = clocks.steady_s()
         since_last_s = now_s - self._stall_ended_s
         self._stall_ended_s = now_s
         return STALL_S <= since_last_s <= seconds + RECOVERY_S
@@ -116,7 +116,7 @@ class SlowWrites:
                 seconds * 1000,
                 RECOVERY_S,
             )
-        self._blocked_s = perf_counter()
+        self._blocked_s = clocks.steady_s()
 
     def report_thread_write(self, partition: object, size_bytes: int, seconds: float) -> None:
         """Record how long a write on a thread took."""
@@ -131,7 +131,7 @@ class SlowWrites:
         if not self._is_slow:
             return False
 
-        if self._blocked_s is not None and perf_counter() - self._blocked_s > RECOVERY_S:
+        if self._blocked_s is not None and clocks.steady_s() - self._blocked_s > RECOVERY_S:
             self._blocked_s = None
             self._trial_writes_left = 0
             logger.info("no write was slow for %d s: the event loop does the writes again", RECOVERY_S)

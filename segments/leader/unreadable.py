@@ -19,7 +19,7 @@ from walrusmq.protocol.records.compression import decompress
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.record_bytes import InvalidOffsetDeltas, Pause, walk
 from walrusmq.protocol.records.scan import CorruptLog, Read, scan_verified
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Pace
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.reads.readable_partition import ReadablePartition
@@ -109,7 +109,7 @@ def _check_ended(
 def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
     """Find the unreadable range that begins at `offset`, if any. Runs on a thread. Raises CorruptLog, OSError."""
     pause = Pace().step
-    stops_s = perf_counter() + MAX_CHECK_S
+    stops_s = clocks.steady_s() + MAX_CHECK_S
     end = offset
     reason = ""
     batches = scan_verified(read, start, limit)
@@ -122,7 +122,7 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
                 break
             reason = reason or why
             end = header.last_offset + 1
-            if perf_counter() > stops_s:
+            if clocks.steady_s() > stops_s:
                 break
 
         for _ in batches:  # verify the rest too: a corrupt length there can send a consumer to a random offset

@@ -28,7 +28,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import MAX_SEQUENCE, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker
-from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.clocks import is_ahead
 
 REMEMBERED_BATCHES = 5
 """As many as a producer may have in flight (max.in.flight.requests.per.connection with idempotence)."""

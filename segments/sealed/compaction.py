@@ -37,7 +37,7 @@ from walrusmq.protocol.records.header import (
 from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebase_timestamps, unpack, walk
 from walrusmq.protocol.records.skim import pick_records, skim
 from walrusmq.protocol.records.varints import wrap_int64
-from walrusmq.runtime.timing.clock import is_ahead
+from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment

@@ -27,7 +27,7 @@ from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.disk.files import Buffer, Files
 from walrusmq.runtime.disk.recovery_table import judge
 from walrusmq.runtime.system import system
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Background
 from walrusmq.segments.log.corruption import ByteRange, copy_out
 from walrusmq.segments.log.expected_files import ExpectedFiles
@@ -113,7 +113,7 @@ class Journal:
         self._is_failing = False
         self._needs_replay = False
         self._flushes_until_s = math.inf
-        """When a flush gives up, by `perf_counter`."""
+        """When a flush gives up, by `clocks.steady_s`."""
         self.has_files = False
         """Whether the journal has been written to since the node started."""
         self.is_in_use = False
@@ -296,10 +296,10 @@ class Journal:
 
     def limit_flushing(self, seconds: float) -> None:
         """Make flushes give up this many seconds from now, to bound a shutdown. The next start replays the rest."""
-        self._flushes_until_s = perf_counter() + seconds
+        self._flushes_until_s = clocks.steady_s() + seconds
 
     def _has_time(self) -> bool:
-        return perf_counter() < self._flushes_until_s
+        return clocks.steady_s() < self._flushes_until_s
 
     def has_room(self, batch_bytes: int, logs: int) -> bool:
         """Whether `append` should be tried."""
@@ -431,7 +431,7 @@ class Journal:
 
     def stop(self) -> bool:
         """Sync all logs and remove the files. Returns False if the next start has to replay them."""
-        self._flushes_until_s = max(self._flushes_until_s, perf_counter() + MIN_STOP_FLUSH_S)
+        self._flushes_until_s = max(self._flushes_until_s, clocks.steady_s() + MIN_STOP_FLUSH_S)
         try:
             while not self.is_empty:
                 self._check_time()

@@ -31,7 +31,7 @@ from walrusmq.findings.finding import Verdict, warning
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.testing.nodes.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_late_reports")]

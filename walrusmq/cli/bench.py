@@ -6,7 +6,6 @@ import asyncio
 import json
 import os
 import sys
-import time
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -15,6 +14,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import command, json_option
 from walrusmq.cli.topics.command import delete_scratch
 from walrusmq.client.network.servers import Servers
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Producer
@@ -91,7 +91,7 @@ def _progress(records: int, label: str) -> Any:
 async def _produce(producer: Producer, topic: str, records: int, size: int) -> float:
     """Produce the records, and return how many seconds it took."""
     value = os.urandom(size)
-    began = time.perf_counter()
+    began = clocks.steady_s()
     with _progress(records, "produce") as progress:
         for start in range(0, records, AT_ONCE):
             several = min(AT_ONCE, records - start)
@@ -99,7 +99,7 @@ async def _produce(producer: Producer, topic: str, records: int, size: int) -> f
             progress.update(several)
         await producer.flush()
         await asyncio.gather(*deliveries)
-    return time.perf_counter() - began
+    return clocks.steady_s() - began
 
 
 async def _round_trips(producer: Producer, topic: str, size: int) -> list[float]:
@@ -107,15 +107,15 @@ async def _round_trips(producer: Producer, topic: str, size: int) -> list[float]
     value = os.urandom(size)
     trips_ms = []
     for _ in range(ROUND_TRIPS):
-        began = time.perf_counter()
+        began = clocks.steady_s()
         await producer.send(topic, value)
-        trips_ms.append((time.perf_counter() - began) * 1000)
+        trips_ms.append((clocks.steady_s() - began) * 1000)
     return sorted(trips_ms)
 
 
 async def _consume(consumer: Consumer, records: int) -> float:
     """Consume the records, and return how many seconds it took."""
-    began = time.perf_counter()
+    began = clocks.steady_s()
     left = records
     with _progress(records, "consume") as progress:
         async for batch in consumer.batches():
@@ -123,4 +123,4 @@ async def _consume(consumer: Consumer, records: int) -> float:
             left -= len(batch)
             if left <= 0:
                 break
-    return time.perf_counter() - began
+    return clocks.steady_s() - began

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +17,7 @@ from walrusmq.client.errors import BrokerError
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TransactionDescription
@@ -182,7 +182,7 @@ def _details(found: TransactionDescription) -> dict[str, Any]:
 
 
 def _open_ms(found: TransactionDescription) -> int | None:
-    return None if found.started_ms is None else max(0, round(time.time() * 1000) - found.started_ms)
+    return None if found.started_ms is None else max(0, clocks.wall_ms() - found.started_ms)
 
 
 def _seconds(duration_ms: int | None) -> str:

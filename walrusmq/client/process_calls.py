@@ -20,7 +20,7 @@ from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
 from walrusmq.client.loop_stops import LoopStops
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import is_frozen
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import start_task
 
 CANCEL_S = 1.0
@@ -101,7 +101,7 @@ class ProcessCall(ABC):
 
     async def wait_in_case_of_stop(self) -> None:
         """Call this before giving a record up, and then check `is_ending`."""
-        now = perf_counter()
+        now = clocks.steady_s()
         if now >= self._calm_from:
             self._doubt_until = now + DOUBT_S
         self._calm_from = now + CALM_S
@@ -132,7 +132,7 @@ class ProcessCall(ABC):
     def stop(self) -> None:
         """Take no more records, and let `run` return once the handlers have finished."""
         if not self._is_stopping:
-            self._stopped_at = perf_counter()
+            self._stopped_at = clocks.steady_s()
             self._fetcher.notify()
 
     def stop_to_close(self) -> None:
@@ -197,7 +197,7 @@ class ProcessCall(ABC):
             self._fail(error)
 
     async def _wait_for_change(self, deadline: float) -> None:
-        timeout_s = None if deadline == math.inf else deadline - perf_counter()
+        timeout_s = None if deadline == math.inf else deadline - clocks.steady_s()
         await wait_at_most(timeout_s, self._fetcher.wakeup.wait)
 
     async def _let_handlers_finish(self) -> None:
@@ -209,7 +209,7 @@ class ProcessCall(ABC):
         await self._work_until(self._stop_deadline)
 
     async def _work_until(self, deadline: float) -> None:
-        while self._has_work() and not self._is_cut_short and perf_counter() < deadline:
+        while self._has_work() and not self._is_cut_short and clocks.steady_s() < deadline:
             await self._step(deadline)
 
     async def _cancel_handlers(self) -> None:
@@ -226,7 +226,7 @@ class ProcessCall(ABC):
             await self._wait_for_tasks(CANCEL_S)
             if not is_giving_up:
                 self._warn_of_waiting()
-                await self._wait_for_tasks(self._stop_deadline - perf_counter())
+                await self._wait_for_tasks(self._stop_deadline - clocks.steady_s())
         finally:
             if not is_giving_up:
                 self._report_unfinished()
@@ -336,10 +336,10 @@ async def _warn_of_standstills() -> None:
     Holding them back for a heartbeat would let their own timeouts expire, although their answers have arrived.
     """
     while True:
-        due_at = perf_counter() + LOOP_CHECK_S
+        due_at = clocks.steady_s() + LOOP_CHECK_S
         await asyncio.sleep(LOOP_CHECK_S)
 
-        if (late_s := perf_counter() - due_at) >= STANDSTILL_S:
+        if (late_s := clocks.steady_s() - due_at) >= STANDSTILL_S:
             log.warning(
                 "the event loop stood still for %.0f s, without heartbeats. If handlers block, their times add up:"
                 " use asyncio.to_thread, or a lower concurrency",

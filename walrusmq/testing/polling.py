@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 POLL_S = 0.005
 """The shortest pause between two looks."""
@@ -28,11 +28,11 @@ class Stopwatch:
     @contextmanager
     def running(self) -> Iterator[None]:
         """Count the duration of a ``with`` block."""
-        began_s = perf_counter()
+        began_s = clocks.steady_s()
         try:
             yield
         finally:
-            self._total_s += perf_counter() - began_s
+            self._total_s += clocks.steady_s() - began_s
 
 
 BROKER_CALLS = Stopwatch()
@@ -42,15 +42,15 @@ BROKER_CALLS = Stopwatch()
 class Polling:
     """The deadline and the pauses of one wait. ``read_cost_s`` is the clock that a look's cost is measured by."""
 
-    def __init__(self, timeout_s: float, read_cost_s: Callable[[], float] = perf_counter) -> None:
-        self.ends_s = perf_counter() + timeout_s
-        self._read_cost_s = read_cost_s
+    def __init__(self, timeout_s: float, read_cost_s: Callable[[], float] | None = None) -> None:
+        self.ends_s = clocks.steady_s() + timeout_s
+        self._read_cost_s = read_cost_s or clocks.steady_s
         self._cost_s = 0.0
 
     @property
     def is_over(self) -> bool:
         """Whether the time has run out."""
-        return not perf_counter() <= self.ends_s  # true for a timeout of NaN, too
+        return not clocks.steady_s() <= self.ends_s  # true for a timeout of NaN, too
 
     @contextmanager
     def looking(self) -> Iterator[None]:
@@ -62,5 +62,5 @@ class Polling:
     @property
     def pause_s(self) -> float:
         """How long to pause before the next look. The last look comes at the deadline."""
-        left_s = self.ends_s - perf_counter()
+        left_s = self.ends_s - clocks.steady_s()
         return max(POLL_S, min(PAUSE_PER_COST * self._cost_s, MAX_PAUSE_S, left_s))

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, TypeVar, overload
 
 from walrusmq.client.records import Record
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.errors import Unreachable, cut, shown
 from walrusmq.testing.polling import BROKER_CALLS, POLL_S, Polling
 from walrusmq.testing.process.unpatched import InThread, running_library, sleep
@@ -172,7 +172,7 @@ async def _awaited(awaitable: Awaitable[T], polling: Polling) -> tuple[T | None,
     assert library is not None, "a coroutine runs in an event loop"
 
     if library.__name__ == "trio":
-        with library.move_on_after(max(POLL_S, polling.ends_s - perf_counter())):
+        with library.move_on_after(max(POLL_S, polling.ends_s - clocks.steady_s())):
             try:
                 return await awaitable, None
             except Unreachable:

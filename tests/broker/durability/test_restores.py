@@ -23,7 +23,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]

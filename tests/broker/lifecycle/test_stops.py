@@ -8,6 +8,7 @@ import logging
 import sys
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -159,7 +160,8 @@ async def test_a_stop_without_time_for_each_log_leaves_a_journal_that_survives_a
                 wire.send(produce("t", batch_of(b"x"), partition=index), 9)
             await until(lambda: node.metrics.entries_appended == logs)
         checks = itertools.count()  # one for each log in the journal. A few logs may have been synced by themselves
-        monkeypatch.setattr(journal, "perf_counter", lambda: 0 if next(checks) < logs // 2 else sys.maxsize)
+        for_journal = SimpleNamespace(steady_s=lambda: 0 if next(checks) < logs // 2 else sys.maxsize)
+        monkeypatch.setattr(journal, "clocks", for_journal)
     assert not (tmp_path / CLEAN_SHUTDOWN_FILE).exists()
     monkeypatch.undo()
     disk.power_off()

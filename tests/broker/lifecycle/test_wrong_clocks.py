@@ -19,7 +19,7 @@ from support.wire.producing import put_batch
 
 from walrusmq.broker.object_store import snapshots
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing.clocks import SystemClock
 
 DAY_MS = 86_400_000
 YEAR_MS = 365 * DAY_MS

@@ -13,7 +13,7 @@ from support.wire.reading import read_all
 
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.protocol.messages.produce import ProduceRequest
-from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.runtime.timing.time_slicer import SLICE_S
 from walrusmq.segments.rollover_reason import RolloverReason
 

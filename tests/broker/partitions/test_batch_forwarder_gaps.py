@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from support.nodes.scripted_leaders import NOT_LEADER, OTHER_TOPIC_ID, STORED, TIMED_OUT, Stage, with_two_in_flight
 from support.segments.segment_stores import TOPIC_ID
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 
 from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.protocol.errors import ErrorCode

@@ -3,7 +3,7 @@
 import pytest
 from support.nodes.scripted_leaders import OTHER_TOPIC_ID, STORED, Stage
 from support.segments.segment_stores import TOPIC_ID
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 
 from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost

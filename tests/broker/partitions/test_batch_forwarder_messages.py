@@ -6,7 +6,7 @@ from unittest.mock import call
 import pytest
 from support.nodes.scripted_leaders import NOT_LEADER, OTHER_TOPIC_ID, STORED, TIMED_OUT, Stage
 from support.segments.segment_stores import TOPIC_ID
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 
 from walrusmq.broker.partitions.batch_forwarder import TIMEOUT_MS, origin_of
 from walrusmq.consensus.transport.errors import ConnectionLost, RequestTooLarge, ResponseTimedOut

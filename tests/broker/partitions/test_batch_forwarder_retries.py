@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 from support.nodes.scripted_leaders import NOT_LEADER, STORED, Stage, response_with, with_two_in_flight
 from support.segments.segment_stores import TOPIC_ID
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 
 from walrusmq.broker.partitions.batch_forwarder import FAILOVER_POLL_S, MAX_UNCONNECTED_TRIES, RETRY_PAUSES_S
 from walrusmq.consensus.transport.errors import PeerUnreachable

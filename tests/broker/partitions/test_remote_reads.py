@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 from support.waiting import until
 
 from walrusmq.broker.partitions import fetched_chunks, holder_requests, pending_reads, remote_reads

@@ -22,6 +22,7 @@ from walrusmq.broker.replication.failover_end import End, Members
 from walrusmq.broker.stopping import controlled_shutdown, partition_mover, sequence
 from walrusmq.protocol.errors import ErrorCode, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Answer
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log_config import LogConfig
 
@@ -235,8 +236,8 @@ def test_a_reader_on_a_follower_prevents_drops_only_for_a_while(monkeypatch: pyt
     assert known.may_strand_readers(LogConfig())
     assert not known.may_strand_readers(LogConfig(is_reserved=True))
 
-    later_s = moves.perf_counter() + moves.RACK_READER_S + 1
-    monkeypatch.setattr(moves, "perf_counter", lambda: later_s)
+    later_s = clocks.steady_s() + moves.RACK_READER_S + 1
+    monkeypatch.setattr(clocks, "steady_s", lambda: later_s)
     assert not known.may_strand_readers(LogConfig())
 
 

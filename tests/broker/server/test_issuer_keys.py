@@ -23,6 +23,7 @@ from walrusmq.broker.server.refused_clients import RefusedClients
 from walrusmq.broker.server.tokens import FILE_PAUSE_S, URL_PAUSE_S, IssuerKeys, UnknownSigner, read_keys, verify
 from walrusmq.certificates import make_certificates
 from walrusmq.protocol.errors import SaslAuthenticationFailed
+from walrusmq.runtime.timing import clocks
 
 CLAIMS = {"sub": "ada", "aud": "shop", "iss": "tests", "exp": 2**33}
 
@@ -139,7 +140,7 @@ def test_the_settings_decide_which_claims_count(issuer, rules_with, given, claim
 def pass_time(monkeypatch):
     """Stops the keys' clock, and gives a function that moves it."""
     steps_s = []
-    monkeypatch.setattr(tokens, "perf_counter", lambda: sum(steps_s))
+    monkeypatch.setattr(clocks, "steady_s", lambda: sum(steps_s))
     monkeypatch.setattr(tokens, "LOAD_TIMEOUT_S", PATIENCE_S)
     return steps_s.append
 

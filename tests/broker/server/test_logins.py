@@ -6,7 +6,7 @@ import time
 from dataclasses import replace
 
 import pytest
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.assembly.logins import login_rules
@@ -45,7 +45,6 @@ def refused():
 @pytest.fixture
 def logins(users, refused, monkeypatch):
     monkeypatch.setattr(logins_module, "MAX_QUEUED", 4)
-    monkeypatch.setattr(logins_module, "perf_counter", lambda: asyncio.get_running_loop().time())
     logins = Logins(replace(login_rules(Settings()), failure_delay_ms=0), lambda: users, new_metrics(), refused)
     yield logins
     logins._thread.stop()

@@ -14,6 +14,7 @@ from support.wire.reading import found_in, only_partition
 
 from walrusmq.certificates import make_certificates
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.tls import handshakes
 from walrusmq.runtime.tls.connection import TlsConnection
 
@@ -169,7 +170,7 @@ async def test_a_crowd_gets_in_although_its_handshakes_take_longer_than_the_time
         shake_hands(connection)
 
     monkeypatch.setattr(TlsConnection, "_shake_hands", shake_slowly)
-    monkeypatch.setattr(handshakes, "perf_counter", lambda: signing_s)
+    monkeypatch.setattr(clocks, "steady_s", lambda: signing_s)
     monkeypatch.setattr(loop, "time", lambda: real_time() + signing_s)
     context = trusting(made)
 

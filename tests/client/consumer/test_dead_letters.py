@@ -11,6 +11,7 @@ from support.waiting import until
 from walrusmq.client import Admin, Consumer, Producer, Record
 from walrusmq.client.consumer import dead_letters
 from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, QUICK_ROUNDS, DeadLetters
+from walrusmq.runtime.timing import clocks
 
 HOUR_MS = 3_600_000
 
@@ -24,7 +25,7 @@ async def address(tmp_path):
 @pytest.fixture
 def now_ms(monkeypatch):
     now_s = int(time.time())
-    monkeypatch.setattr(dead_letters, "time", lambda: now_s)
+    monkeypatch.setattr(clocks, "wall_s", lambda: now_s)
     return now_s * 1000
 
 
@@ -45,7 +46,7 @@ async def test_a_changed_retention_is_noticed_at_the_next_lookup(address, now_ms
     async with Producer(address) as producer, Admin(address) as admin:
         topic = DeadLetters(producer, "dead")
         for at_s in 1, LOOKUP_S, LOOKUP_S + 1:
-            monkeypatch.setattr(dead_letters, "perf_counter", lambda at_s=at_s: at_s)
+            monkeypatch.setattr(clocks, "steady_s", lambda at_s=at_s: at_s)
             await topic.send(Record("t", 0, 0, 5, None, None), "why")
             await admin.alter_configs("dead", {"retention.ms": "-1"})
 

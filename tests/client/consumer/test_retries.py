@@ -11,6 +11,7 @@ from walrusmq.client.consumer.attempts import Attempts, Outcome
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.retries import Retries
 from walrusmq.client.consumer.window import Item
+from walrusmq.runtime.timing import clocks
 
 
 class Bench:
@@ -63,7 +64,7 @@ class Bench:
 @pytest.fixture
 def bench(monkeypatch):
     bench = Bench()
-    monkeypatch.setattr("walrusmq.client.consumer.retries.perf_counter", lambda: bench.now_s)
+    monkeypatch.setattr(clocks, "steady_s", lambda: bench.now_s)
     with monkeypatch.context() as patch:
         patch.setattr(asyncio, "get_running_loop", lambda: bench)
         bench.retries = Retries(bench.attempts, 2, bench.ready.append)

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 from support.waiting import PROCESS_PATIENCE_S, until
 
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work import background
 from walrusmq.runtime.work import background as background_module
 from walrusmq.runtime.work.background import Background, BackgroundPool, FairThreads
@@ -167,13 +168,10 @@ def test_paced_work_keeps_the_gil_only_briefly_while_other_threads_have_work(mon
     def slept_s():
         return len(pauses) * background.PAUSE_S
 
-    clocks = SimpleNamespace(
-        sleep=lambda _: pauses.append(worked_s),
-        thread_time=lambda: worked_s,
-        process_time=lambda: worked_s + others_share * slept_s(),
-    )
-    monkeypatch.setattr(background, "time", clocks)
-    monkeypatch.setattr(background, "perf_counter", lambda: worked_s + slept_s())
+    monkeypatch.setattr(background, "time", SimpleNamespace(sleep=lambda _: pauses.append(worked_s)))
+    monkeypatch.setattr(clocks, "thread_cpu_s", lambda: worked_s)
+    monkeypatch.setattr(clocks, "process_cpu_s", lambda: worked_s + others_share * slept_s())
+    monkeypatch.setattr(clocks, "steady_s", lambda: worked_s + slept_s())
 
     pace = background.Pace()
     for _ in range(1000):

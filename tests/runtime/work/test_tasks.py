@@ -7,7 +7,7 @@ import logging
 from unittest.mock import patch
 
 import pytest
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.runtime.work.tasks import SharedWork, Tasks, aligned_delay_s, first_of

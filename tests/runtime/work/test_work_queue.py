@@ -6,7 +6,7 @@ import asyncio
 import logging
 
 import pytest
-from support.timing.skipped_waits import jumping_loop
+from support.timing.virtual_time import VirtualTime
 from support.waiting import until
 
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
@@ -52,8 +52,9 @@ async def test_an_item_that_is_added_while_in_work_runs_once_more_afterwards():
 
 @pytest.fixture
 def loop():
-    loop = jumping_loop()
-    yield loop
+    loop = asyncio.SelectorEventLoop()
+    with VirtualTime(loop, start_s=0):
+        yield loop
     loop.close()
 
 

@@ -36,6 +36,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.leader import slow_writes
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.validation import Appended
@@ -86,7 +87,7 @@ async def test_writes_stay_on_the_thread_only_if_the_disk_blocks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seconds: float, apart_s: float, does_disk_block: bool
 ) -> None:
     now_s = 0.0
-    monkeypatch.setattr(slow_writes, "perf_counter", lambda: now_s)
+    monkeypatch.setattr(clocks, "steady_s", lambda: now_s)
     store = a_store(tmp_path)
     partition = a_partition(store)
 

@@ -26,6 +26,7 @@ from typing import Any
 from simulation.brokers import tcp, threads
 from simulation.brokers.process import Running
 from simulation.events import US_PER_S
+from support.timing.clocks import replace_clocks
 
 from walrusmq.broker.cluster import heartbeats, joins
 from walrusmq.broker.metadata.proposer import Proposer
@@ -39,7 +40,7 @@ from walrusmq.consensus.transport.limits import TransportTimes
 from walrusmq.metrics import loop_lag
 from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.runtime.system import system
-from walrusmq.runtime.timing import clock
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.log import index_files, journal_files
 from walrusmq.segments.sync import commit
 
@@ -113,22 +114,9 @@ def _replacements() -> list[tuple[object, object]]:
         sendfile=_send_file,
         **{name: _on_disk(name) for name in ("close", "pread", "pwrite", "ftruncate")},
     )
-    times = _like(
-        time,
-        monotonic=_monotonic,
-        perf_counter=_monotonic,
-        clock_gettime=_monotonic,
-        process_time=lambda: 0.0,
-        thread_time=lambda: 0.0,
-        time=lambda: Running.process.machine.now_ms() / 1000,
-        sleep=lambda seconds: threads.pause(int(seconds * US_PER_S)),
-    )
     return [
         (os, calls),
-        (time, times),
-        (time.monotonic, times.monotonic),
-        (time.time, times.time),
-        (clock.perf_counter, _monotonic),
+        (time, _like(time, sleep=lambda seconds: threads.pause(int(seconds * US_PER_S)))),
         (fcntl, _like(fcntl, flock=lambda *_: None)),
         (random, _like(random, Random=_random, SystemRandom=_random)),
         (secrets, _like(secrets, token_bytes=random.randbytes, randbits=random.getrandbits)),
@@ -161,6 +149,8 @@ def replace_system() -> None:
                 setattr(module, name, replacements[id(value)])
             elif isinstance(value, type) and value.__module__ == module.__name__ and value.__hash__ is object.__hash__:
                 value.__hash__ = _numbered
+    replace_clocks(setattr, _monotonic, lambda: Running.process.machine.now_ms() / 1000)
+    clocks.thread_cpu_s = clocks.process_cpu_s = lambda: 0.0
     concurrent.futures.ThreadPoolExecutor = threads.Executor  # some functions import it when they need it
     system.unacknowledged_bytes = tcp.Connection.undelivered_bytes
     _economise()

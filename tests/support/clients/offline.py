@@ -2,11 +2,9 @@
 
 import asyncio
 import functools
-import sys
 from contextlib import asynccontextmanager
 
-import pytest
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import START_S, block, with_skipped_waits
 
 from walrusmq.client import Consumer, TopicPartition
 from walrusmq.client.consumer.deserializers import LoadingDeserializer
@@ -16,32 +14,20 @@ from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.protocol.records.batch import Record, encode_batch
 
-START_S = 1024
 MAX_TEST_S = 400
 
 
 def in_client_time(test):
-    """Run an async test in which time passes only by waits and by `block`, on all clocks of the clients."""
+    """Run an async test in which time passes only by waits and by `block`, and which `elapsed_s` times."""
 
     @with_skipped_waits
     @functools.wraps(test)
     async def run(**fixtures):
         block(START_S)
-        with pytest.MonkeyPatch.context() as patch:
-            for name, module in list(sys.modules.items()):
-                if name.startswith("walrusmq.client."):
-                    for clock in vars(module).keys() & {"perf_counter", "monotonic"}:
-                        patch.setattr(module, clock, asyncio.get_running_loop().time)
-
-            async with asyncio.timeout(MAX_TEST_S):
-                await test(**fixtures)
+        async with asyncio.timeout(MAX_TEST_S):
+            await test(**fixtures)
 
     return run
-
-
-def block(seconds):
-    """Hold the event loop."""
-    asyncio.get_running_loop()._selector.now_s += seconds
 
 
 def elapsed_s():

@@ -25,6 +25,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from support.disks.sectors import SECTOR_BYTES, Sectors
+from support.timing.watched_threads import resting
 
 from walrusmq.runtime.disk.files import Buffer, OsFiles
 from walrusmq.runtime.system import native
@@ -303,7 +304,8 @@ class CrashDisk(OsFiles):
         gate = self._gates.get(call)
         if gate is not None:
             self.held_calls.append(call)
-            gate.wait()
+            with resting(until=gate.is_set):
+                gate.wait()
 
     def _write(self, fd: int, inode: Sectors, data: Buffer, position: int) -> int:
         size = os.fstat(fd).st_size

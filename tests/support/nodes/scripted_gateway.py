@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from support.metadata.handler_fakes import FakeConnection, FakeNode
-from support.timing.skipped_waits import with_skipped_waits
+from support.timing.virtual_time import with_skipped_waits
 
 from walrusmq.broker.gateway.context import GatewayContext, RelayedSessions
 from walrusmq.broker.gateway.forwarder import Forwarder, collect

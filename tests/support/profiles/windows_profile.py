@@ -43,7 +43,7 @@ def new_system():
     vars(win32).update(
         open_shared=posix.open,
         set_lock=posix.set_lock,
-        perf_counter=posix.perf_counter,
+        perf_counter=posix.lease_clock,
         real_now_ms=posix.real_now_ms,
         volatile_key_time=volatile_key_time,
         stop_syn_retransmissions=stop_syn_retransmissions,

@@ -1,4 +1,4 @@
-"""Clocks whose date a test controls, while waits still take real time."""
+"""Replaces the source's clocks, or gives a node one whose date the test controls. Waits still take real time."""
 
 from __future__ import annotations
 
@@ -7,13 +7,28 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing import clocks
+from walrusmq.runtime.timing.clocks import SystemClock
 
 if TYPE_CHECKING:
     import pytest
 
 #: For an `AwakeClock` that timers read every 10 ms. A longer gap between two readings is a pause of the process.
 MAX_TIMER_GAP_S = 0.02
+
+
+def replace_clocks(
+    set_attribute: Callable[[object, str, object], None],
+    steady_s: Callable[[], float],
+    wall_s: Callable[[], float],
+    lease_s: Callable[[], float] | None = None,
+) -> None:
+    """Make all modules read these clocks. Only the event loop keeps its own, and CPU time stays real."""
+    set_attribute(clocks, "steady_s", steady_s)
+    set_attribute(clocks, "wall_s", wall_s)
+    set_attribute(clocks, "wall_ms", lambda: int(wall_s() * 1000))
+    set_attribute(SystemClock, "now_ms", lambda _: int(wall_s() * 1000))
+    set_attribute(SystemClock, "monotonic", staticmethod(lease_s or steady_s))
 
 
 class MovedClock:

@@ -36,9 +36,9 @@ NOT_LEADER = "NOT_LEADER_OR_FOLLOWER"
 
 @pytest.fixture
 def clock(monkeypatch):
-    """The delays last until the test moves it."""
+    """The delays last until the test moves it. The kit's own waits keep the real clock."""
     clock = SimpleNamespace(now_s=0.0)
-    monkeypatch.setattr(late_metadata, "perf_counter", lambda: clock.now_s)
+    monkeypatch.setattr(late_metadata, "clocks", SimpleNamespace(steady_s=lambda: clock.now_s))
     yield clock
     NOTES.take()
 

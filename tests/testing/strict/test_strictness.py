@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -158,7 +159,7 @@ async def test_changes_of_topics_show_late_but_not_those_of_the_kit(strict, monk
         assert [await end_offset(wire, "grows", index) for index in (0, 2)] == [0, "NOT_LEADER_OR_FOLLOWER"]
         assert "didn't show the new topic 'new'" in noted()
 
-        monkeypatch.setattr(late_metadata, "perf_counter", lambda: float("inf"))
+        monkeypatch.setattr(late_metadata, "clocks", SimpleNamespace(steady_s=lambda: float("inf")))
         assert await shown(wire) == {"new": 1, "grows": 3, "on-demand": 1}
         assert await end_offset(wire, "grows", 2) == 0
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import time
 from collections.abc import AsyncIterator, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -30,6 +29,7 @@ from walrusmq.cli.topics.command import existing
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -553,7 +553,7 @@ class ConsumeRun:
         """Without --follow: the offset at which reading stops in each partition."""
         self._positions: dict[TopicPartition, int] = {}
         """The positions at the last check for partitions that are stuck."""
-        self._advanced_s = time.monotonic()
+        self._advanced_s = clocks.steady_s()
         """When a check last found that any partition had moved, or that the output was busy."""
 
     @property
@@ -697,7 +697,7 @@ class ConsumeRun:
         before = self._positions
         self._positions = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
         if self._positions != before or self._printer.output.is_writing:
-            self._advanced_s = time.monotonic()
+            self._advanced_s = clocks.steady_s()
 
         stuck = {where: at for where, at in self._positions.items() if before.get(where, at) == at}
         if not self._follows:
@@ -705,7 +705,7 @@ class ConsumeRun:
         if not stuck or self._printer.output.is_writing:
             return
 
-        is_store_late = self._follows or time.monotonic() - self._advanced_s >= STORE_WAIT_S
+        is_store_late = self._follows or clocks.steady_s() - self._advanced_s >= STORE_WAIT_S
         unreadable = await self._partitions.unreadable(stuck, is_store_late=is_store_late)
         for where, end in unreadable.items():
             if self._follows or where not in consumer.assignment() or consumer.position(where) != stuck[where]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import stat
 import sys
-import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.output.progress import BAR
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, TopicPartition
@@ -40,8 +40,8 @@ class ConsumeProgress:
         self._read += read
         if printed and self._shares_screen:
             BAR.hide()
-        elif time.monotonic() >= self._update_at_s:
-            self._update_at_s = time.monotonic() + UPDATE_S
+        elif clocks.steady_s() >= self._update_at_s:
+            self._update_at_s = clocks.steady_s() + UPDATE_S
             self._show()
 
     def _show(self) -> None:

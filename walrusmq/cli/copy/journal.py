@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-import time
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, replace
@@ -24,6 +23,7 @@ from walrusmq.client.offsets.gaps import joined
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.runtime.timing import clocks
 
 TOPIC = "_walrusmq_copy"
 WHERE = TopicPartition(TOPIC, 0)
@@ -160,7 +160,7 @@ class Journal:
     async def add(self, waypoint: Waypoint) -> None:
         """Store a waypoint. It is ignored if a delayed earlier attempt has already stored one with the same number."""
         waypoint = replace(waypoint, run=self.run)
-        batch = encode_batch([time.time_ns() // 1_000_000, None, waypoint.encode(), NO_HEADERS], Codec.LZ4, -1, -1, -1)
+        batch = encode_batch([clocks.wall_ms(), None, waypoint.encode(), NO_HEADERS], Codec.LZ4, -1, -1, -1)
         known_end = self._end
         offset = await self._target.retried(f"writing to {TOPIC}", lambda: self._target.produce(WHERE, batch))
         if offset < known_end:
@@ -233,4 +233,4 @@ class Journal:
 
 def _clocks_s() -> tuple[float, float]:
     """Read both clocks, since the monotonic clock stops during a suspend, and the wall clock can be set back."""
-    return time.monotonic(), time.time()
+    return clocks.steady_s(), clocks.wall_s()

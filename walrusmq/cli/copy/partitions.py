@@ -11,7 +11,6 @@ under its own waypoint, and while it holds the journal's lease.
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -31,6 +30,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import MAX_SEQUENCE, BatchHeader
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.cli.copy.topics import TopicPair
@@ -225,7 +225,7 @@ class PartitionCopy:
             for some in (keys[at : at + per_batch] for at in range(0, len(keys), per_batch)):
                 records: Unsent = []
                 for key in some:
-                    records += (time.time_ns() // 1_000_000, key, None, NO_HEADERS)
+                    records += (clocks.wall_ms(), key, None, NO_HEADERS)
                 await self._write([self.position] * len(some), records, Codec.NONE)
         finally:
             self._is_repairing = False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Collection, Mapping
 
 from walrusmq.cli.copy import journal
@@ -28,6 +27,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 PAUSE_S = 0.5
 """With --follow: the pause between two passes."""
@@ -94,14 +94,14 @@ class Transfer:
         """Keep the target up to date until ``stop`` is set. It waits for a cluster that is down."""
         full_at_s = recheck_at_s = 0.0
         while not stop.is_set():
-            if time.monotonic() >= recheck_at_s:
+            if clocks.steady_s() >= recheck_at_s:
                 self.groups.check_again()
-                recheck_at_s = time.monotonic() + RECHECK_GROUPS_S
+                recheck_at_s = clocks.steady_s() + RECHECK_GROUPS_S
 
             try:
-                if time.monotonic() >= full_at_s or await self._have_topics_changed():
+                if clocks.steady_s() >= full_at_s or await self._have_topics_changed():
                     await self._full_pass()
-                    full_at_s = time.monotonic() + FULL_PASS_EVERY_S
+                    full_at_s = clocks.steady_s() + FULL_PASS_EVERY_S
                     self._progress.status(f"caught up: {self.summary()}. Ctrl-C copies the rest, and stops")
                 else:
                     await self._copy_records()
@@ -166,7 +166,7 @@ class Transfer:
             theirs, ours = policies[where.topic]
             is_by_size = 0 <= theirs.retention_bytes <= ours.retention_bytes
             if starts[where] and not is_by_size and not (theirs.is_compacted and ours == theirs):
-                at = EARLIEST if theirs.retention_ms < 0 else max(0, int(time.time() * 1000) - theirs.retention_ms)
+                at = EARLIEST if theirs.retention_ms < 0 else max(0, clocks.wall_ms() - theirs.retention_ms)
                 firsts[where] = copy.key, (await self._source.offsets([where], at, READ_COMMITTED))[where]
 
         translated = await self._journal.translate(firsts.values())
@@ -194,7 +194,7 @@ class Transfer:
 
     async def _copy_records(self) -> None:
         copies = self._copies
-        await asyncio.sleep(self._alone_at_s - time.monotonic())
+        await asyncio.sleep(self._alone_at_s - clocks.steady_s())
 
         arrived = await self._target.offsets(copies, LATEST, READ_UNCOMMITTED)
         unsure = [copy for where, copy in copies.items() if arrived[where] != copy.target_end]
@@ -273,7 +273,7 @@ class Transfer:
 
     async def _take_over(self, copy: PartitionCopy) -> None:
         if await copy.take_over():
-            self._alone_at_s = time.monotonic() + journal.TAKEOVER_S
+            self._alone_at_s = clocks.steady_s() + journal.TAKEOVER_S
 
     def _origin(self, topic: TopicDescription) -> str:
         return f"{self._cluster_id}/{topic.topic_id.hex()}"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections import Counter
 from collections.abc import Mapping
 
@@ -12,6 +11,7 @@ from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import Gaps, count_between
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 LINE_EVERY_S = 5.0
 MAX_NOTES = 10_000
@@ -29,7 +29,7 @@ class CopyProgress:
         """Whether a difference between the target and the source has been reported."""
         self._left: dict[TopicPartition, tuple[int, int, Gaps]] = {}
         self._total = self._done = 0
-        self._began_s = self._told_s = time.monotonic()
+        self._began_s = self._told_s = clocks.steady_s()
         self._status = ""
 
     def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]]) -> None:
@@ -37,7 +37,7 @@ class CopyProgress:
         self._left = dict(ranges)
         self._total = sum(count_between(*span) for span in ranges.values())
         self._done = 0
-        self._began_s = time.monotonic()
+        self._began_s = clocks.steady_s()
 
     def add(self, where: TopicPartition, records: int, position: int) -> None:
         """Count records that have arrived, up to a source offset."""
@@ -45,7 +45,7 @@ class CopyProgress:
         first, end, gaps = self._left[where]
         self._left[where] = position, end, gaps
         self._done += count_between(first, position, gaps)
-        now_s = time.monotonic()
+        now_s = clocks.steady_s()
         copied = counted(self.records.total(), "record")
         if BAR.is_wanted:
             BAR.show(copied, self._done, self._total)
@@ -59,9 +59,9 @@ class CopyProgress:
 
     def status(self, line: str) -> None:
         """Print the status of --follow if it has changed, at most once every `LINE_EVERY_S`."""
-        if line != self._status and (not self._status or time.monotonic() - self._told_s > LINE_EVERY_S):
+        if line != self._status and (not self._status or clocks.steady_s() - self._told_s > LINE_EVERY_S):
             self._status = line
-            self._told_s = time.monotonic()
+            self._told_s = clocks.steady_s()
             self.say(line)
 
     def notify(self, line: str) -> None:

@@ -16,6 +16,7 @@ from walrusmq.cli.processes import children
 from walrusmq.cli.serve.ready_file import NODE_FIELDS
 from walrusmq.runtime.disk import shared_files
 from walrusmq.runtime.text.shell_commands import UnsafeWord, command_line
+from walrusmq.runtime.timing import clocks
 
 START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
@@ -90,8 +91,8 @@ class DevNode:
 
     def wait_ready(self) -> dict[str, Any]:
         """Wait until the node is ready. Returns the content of its ready file. Raises NodeEnded, NodeRemoved."""
-        until_s = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < until_s:
+        until_s = clocks.steady_s() + START_TIMEOUT_S
+        while clocks.steady_s() < until_s:
             if (end := self.end()) is not None:
                 raise NodeRemoved(end) if self.was_removed else NodeEnded(end)
             if (details := self.readiness()) is not None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import platform
-import time
 from collections.abc import AsyncIterator
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
@@ -41,6 +40,7 @@ from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -213,7 +213,7 @@ async def _check_nodes(
             examined.append(facts)
 
         if (served := await served_by(node.host, node.port, bootstrap)) is not None:
-            findings.append(expiry(node.node_id, served, time.time()))
+            findings.append(expiry(node.node_id, served, clocks.wall_s()))
 
     return findings + about_nodes(examined), [facts.node_id for facts in examined]
 
@@ -222,14 +222,14 @@ async def _examine(admin: Admin, node: Node) -> NodeFacts:
     """Ask a node about itself. Raises a ClientError."""
     facts = NodeFacts(node_id=node.node_id)
 
-    began_ms = time.time() * 1000
+    began_ms = clocks.wall_s() * 1000
     details = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True))
     if details is not None:
         facts.port_security = details.port_security
         facts.store_problems = details.store_problems
         facts.unstored_age_ms = details.unstored_age_ms
         if details.clock_ms != UNKNOWN:
-            facts.clock_ahead_ms = clock_ahead_ms(details.clock_ms, began_ms=began_ms, ended_ms=time.time() * 1000)
+            facts.clock_ahead_ms = clock_ahead_ms(details.clock_ms, began_ms=began_ms, ended_ms=clocks.wall_s() * 1000)
 
     # Probing the disk may take long, which would hide a wrong clock. So it has its own request.
     probed = await _ask_if_offered(admin, node, DescribeClusterRequest(include_details=True, examines_node=True))
@@ -271,7 +271,7 @@ async def _transactions(admin: Admin) -> list[Finding]:
     return unchecked + long_transactions(
         OpenTransaction(
             transactional_id=transaction.transactional_id,
-            open_ms=time.time() * 1000 - transaction.started_ms,
+            open_ms=clocks.wall_s() * 1000 - transaction.started_ms,
             topics=list({where.topic for where in transaction.partitions} - {"__consumer_offsets"}),
         )
         for transaction in transactions

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-import time
 from typing import NamedTuple
 
 from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.tls.certificate import Certificate, host_names, read_certificate
 from walrusmq.runtime.tls.credentials import day_of
 
@@ -58,7 +58,7 @@ async def tls_advice(address: str, bootstrap: Servers) -> str:
         f"valid from {day_of(certificate.not_before_s)} until {served.until}"
     )
 
-    if certificate.not_after_s < time.time():
+    if certificate.not_after_s < clocks.wall_s():
         return f"{seen}. Replace it, for example with `walrusmq certificates --renew`"
     if bootstrap.ssl_context is None:
         return f"{seen}. Name the file of that CA with --tls-ca"

@@ -16,6 +16,7 @@ from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.moments import duration_text
 from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.client.offsets.lag import total_lag
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, Rebalance
@@ -54,7 +55,7 @@ async def find_ages(
     ages = {name: {where: 0 for where, lag in lags.items() if lag == 0} for name, (_, lags) in groups.items()}
     for name, span in unread:
         if span in times:
-            ages[name][span.where] = max(0, int(time.time() - times[span] / 1000))
+            ages[name][span.where] = max(0, int(clocks.wall_s() - times[span] / 1000))
     return ages
 
 

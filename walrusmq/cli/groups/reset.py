@@ -32,6 +32,7 @@ from walrusmq.client.errors import BrokerError, ConnectError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
@@ -205,7 +206,7 @@ def _show(name: str, before: Before, after: After, *, dry_run: bool, as_json: bo
 
 
 def _warn_if_future(moment_s: float) -> None:
-    ahead_s = moment_s - time.time()
+    ahead_s = moment_s - clocks.wall_s()
     if ahead_s >= 1:
         advice = "A time without a zone is local: add Z for UTC"
         tell(f"That time is {duration_text(ahead_s)} in the future, so it means the end. {advice}.", err=True)
@@ -326,6 +327,6 @@ async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartitio
 
 def _as_timestamp_ms(number: int) -> int | None:
     for ticks in TICKS_PER_SECOND:
-        if FIRST_TIMESTAMP_S <= number // ticks <= time.time() + YEAR_S:
+        if FIRST_TIMESTAMP_S <= number // ticks <= clocks.wall_s() + YEAR_S:
             return number * 1000 // ticks
     return None

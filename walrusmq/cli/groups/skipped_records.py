@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.records.record_spans import read_span
@@ -12,6 +12,7 @@ from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
+from walrusmq.runtime.timing import clocks
 
 HEADER_ROOM_BYTES = 64 * 1024
 """How much larger than its record a dead letter may be."""
@@ -79,7 +80,7 @@ class DeadLetterWriter:
         """
         where = TopicPartition(topic, 0)
         sent = await self._admin.group_offsets(REDRIVE_CURSOR)
-        recent = await self._admin.find_offsets(topic, datetime.now(UTC) - MAX_COMPARED_AGE, partitions=[0])
+        recent = await self._admin.find_offsets(topic, clocks.wall_datetime() - MAX_COMPARED_AGE, partitions=[0])
         ends = await self._consumer.end_offsets([where])
         start = max(sent.get(where, 0), recent[where], ends[where] - MAX_COMPARED_DEAD_LETTERS)
 

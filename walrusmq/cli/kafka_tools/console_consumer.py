@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import math
 import random
-import time
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.consume.record_output import Printer, is_terminal
@@ -26,6 +25,7 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record
@@ -165,7 +165,7 @@ class ConsoleRun:
 
     async def _start(self, stack: contextlib.AsyncExitStack) -> Consumer:
         """Start a consumer that the stack will close. It waits for a topic that doesn't exist yet."""
-        deadline = time.monotonic() + self._timeout_s
+        deadline = clocks.steady_s() + self._timeout_s
         has_warned = False
         while True:
             try:
@@ -174,7 +174,7 @@ class ConsoleRun:
                     stack.push_async_exit(attempt.pop_all())
                     return consumer
             except BrokerError as error:
-                if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION or time.monotonic() >= deadline:
+                if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION or clocks.steady_s() >= deadline:
                     raise
                 if not has_warned:
                     warn(f"{explain(error)}. Trying again.")
@@ -292,7 +292,7 @@ def _read_reset(flags: Flags, properties: Properties) -> str | int:
     kind, _, duration = text.partition(":")
     if kind != "by_duration" or (duration_ms := parse_iso_duration_ms(duration)) is None:
         raise Refused(f"auto.offset.reset={text} isn't supported: use earliest, latest, or by_duration:PT1H")
-    return max(int(time.time() * 1000) - duration_ms, 0)
+    return max(clocks.wall_ms() - duration_ms, 0)
 
 
 def _read_group_settings(properties: Properties) -> dict[str, Any]:

@@ -6,7 +6,6 @@ import csv
 import datetime
 import io
 import re
-import time
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +19,7 @@ from walrusmq.client.offsets.lookups import Moment
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, read_text
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
@@ -206,7 +206,7 @@ def _parse_time_ms(flag: str, text: str) -> int:
     if flag == "--by-duration":
         if (duration_ms := parse_iso_duration_ms(text)) is None:
             raise ToolError("Text cannot be parsed to a Duration")
-        return int(time.time() * 1000) - duration_ms
+        return clocks.wall_ms() - duration_ms
 
     problem = ToolError(f"{flag} takes a time such as 2025-01-31T08:00:00.000, not {text!r}")
     if (match := _DATETIME.fullmatch(text)) is None:

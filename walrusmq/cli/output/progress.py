@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-import time
 from typing import TYPE_CHECKING
+
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -27,7 +28,7 @@ class ProgressBar:
 
     def show(self, text: str, done: int, total: int | None) -> None:
         """Report how far the work is. ``total`` is None if it is unknown."""
-        now_s = time.monotonic()
+        now_s = clocks.steady_s()
         if self._due_s is None:
             self._due_s = now_s + BAR_AFTER_S
         if now_s < self._due_s or not self.is_wanted:

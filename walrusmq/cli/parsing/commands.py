@@ -7,7 +7,6 @@ import inspect
 import os
 import signal
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
@@ -20,6 +19,7 @@ from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.output.terminal import SIGNALLED, at_stop_signals, interrupt, printable, show_line
 from walrusmq.runtime.text.plurals import some_of
 from walrusmq.runtime.text.shell_commands import Word, aim
+from walrusmq.runtime.timing import clocks
 
 HELP_COLUMNS = 100
 MAX_ANSWER_BYTES = 1024
@@ -359,9 +359,9 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
         nonlocal received_at, is_interrupted
         if not received:
             received.append(number)
-            received_at = time.monotonic()
+            received_at = clocks.steady_s()
             loop.call_soon_threadsafe(task.cancel)
-        elif number == signal.SIGINT or time.monotonic() - received_at > ECHO_S:
+        elif number == signal.SIGINT or clocks.steady_s() - received_at > ECHO_S:
             loop.call_soon_threadsafe(lambda: loop.call_later(CANCEL_AGAIN_S, task.cancel))
             if asyncio.current_task(loop) is not None:  # the running task may be blocked, as on a full pipe
                 is_interrupted = True

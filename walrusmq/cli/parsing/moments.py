@@ -7,6 +7,7 @@ from datetime import UTC, datetime, time, timedelta
 
 from walrusmq.findings.wording import duration_text as duration_text
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
+from walrusmq.runtime.timing import clocks
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""
@@ -35,7 +36,7 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
     cause = ""
     try:
         if 0 < len(words) <= MAX_CHARACTERS:
-            return max(_moment(words, now or datetime.now(UTC)), EPOCH)
+            return max(_moment(words, now or clocks.wall_datetime()), EPOCH)
     except WrongValue as error:
         cause = f" ({error})"
     except (ValueError, OverflowError):

@@ -7,7 +7,6 @@ import re
 import ssl
 import sys
 import threading
-import time
 from pathlib import Path
 from typing import NoReturn
 
@@ -17,6 +16,7 @@ from walrusmq.cli import REMOVED
 from walrusmq.cli.parsing.commands import Command, Failed, tell
 from walrusmq.cli.processes.signals import capture_stop_signals
 from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.tls.certificate import host_names
 
 CLIENT_PORT = 9092
@@ -101,7 +101,7 @@ def _set_aside(folder: Path) -> Path:
     """
     from walrusmq.broker.data_folder import IDENTITY_NAME
 
-    aside = folder / f".removed-{time.time_ns() // 1_000_000}"  # a node ignores hidden names
+    aside = folder / f".removed-{clocks.wall_ms()}"  # a node ignores hidden names
     aside.mkdir()
     # The metadata and the identity go last, so that an interrupted move is repeated at the next start.
     for path in sorted(folder.iterdir(), key=lambda path: (path.name == IDENTITY_NAME, path.name == "metadata")):

@@ -13,6 +13,7 @@ import click
 
 from walrusmq.cli.consume.record_lines import unescaped
 from walrusmq.cli.parsing.commands import rare_option
+from walrusmq.runtime.timing import clocks
 
 #: These options need a schema.
 FOR_CELLS = ("decimal", "thousands", "date_formats", "zone", "clock_change")
@@ -92,7 +93,7 @@ def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ..
         try:
             if "%" not in pattern or "%Z" in pattern:  # strptime reads a zone's name, and then ignores it
                 raise ValueError(pattern)
-            parse_time(datetime.now(UTC).strftime(pattern), pattern)
+            parse_time(clocks.wall_datetime().strftime(pattern), pattern)
         except (ValueError, re.error):
             raise click.BadParameter("it must be raw, %s, excel, or a pattern such as %d/%m/%Y, without %Z") from None
     return patterns

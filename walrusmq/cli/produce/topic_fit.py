@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
@@ -14,6 +13,7 @@ from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
 from walrusmq.cli.produce.record_steps import Step
 from walrusmq.runtime.text.shell_commands import command
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client import Admin
@@ -124,7 +124,7 @@ class RetentionWatch:
         if configs.get("message.timestamp.type") == "LogAppendTime":
             retention_ms = math.inf
 
-        now_ms = time.time() * 1000
+        now_ms = clocks.wall_s() * 1000
         self._safe_from_ms = now_ms - NEARLY_OVER * retention_ms
         if timestamp_ms >= self._safe_from_ms:
             return

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
@@ -29,7 +29,7 @@ async def read_span(consumer: Consumer, where: TopicPartition, start: int, end: 
     consumer.seek(where, start)
 
     position = start
-    deadline_s = time.monotonic() + MAX_STALL_S
+    deadline_s = clocks.steady_s() + MAX_STALL_S
     while position < end:
         fetched = await consumer.getmany(timeout_ms=POLL_MS, max_records=MAX_BATCH_RECORDS)
         if records := [record for record in fetched.get(where, ()) if record.offset < end]:
@@ -39,8 +39,8 @@ async def read_span(consumer: Consumer, where: TopicPartition, start: int, end: 
         reached = consumer.position(where) or position
         if reached > position:
             position = reached
-            deadline_s = time.monotonic() + MAX_STALL_S
-        elif time.monotonic() > deadline_s:
+            deadline_s = clocks.steady_s() + MAX_STALL_S
+        elif clocks.steady_s() > deadline_s:
             raise Failed(f"can't read offset {position} of {where}: a transaction is open, or a node is down")
         BAR.show(f"reading {where}", min(position, end) - start, end - start)
 

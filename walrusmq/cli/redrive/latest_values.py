@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-import time
 from dataclasses import dataclass, field
 
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.cli.records.record_spans import read_span
 from walrusmq.client import Admin, Consumer, Record, TopicPartition
 from walrusmq.client.admin.offset_queries import find_bounds
+from walrusmq.runtime.timing import clocks
 
 MAX_KEYS = 2_000_000
 """Limits the memory: each key takes two digests and an entry in a dict."""
@@ -49,7 +49,7 @@ class LatestValues:
             scan = Scan(start=start, end=start)
             self._scans[where] = scan
 
-        if time.monotonic() > scan.fresh_until_s:
+        if clocks.steady_s() > scan.fresh_until_s:
             await self._extend(where, scan)
 
         return scan.values.get(_digest(record.key)) == _digest(record.value)
@@ -67,7 +67,7 @@ class LatestValues:
                 raise Failed(f"{where.topic} is compacted, and has too many newer keys to check: see --overwrite")
 
         scan.end = bounds.stop
-        scan.fresh_until_s = time.monotonic() + FRESH_S
+        scan.fresh_until_s = clocks.steady_s() + FRESH_S
 
 
 def _digest(data: bytes | None) -> bytes | None:

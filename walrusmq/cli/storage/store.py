@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from typing import TYPE_CHECKING
 
 import click
@@ -17,6 +16,7 @@ from walrusmq.cli.parsing.commands import Failed, Group, json_option, tell
 from walrusmq.cli.serve.log_lines import log_to_stderr
 from walrusmq.cli.serve.settings_command import SettingOption, SettingsCommand
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.broker.restore.check import CheckResult
@@ -73,7 +73,7 @@ for _option in check.params:
 
 def _print(checked: CheckResult, snapshot_url: str) -> None:
     survey = checked.survey
-    now_ms = int(time.time() * 1000)
+    now_ms = clocks.wall_ms()
     tell(f"snapshot: {snapshot_url}")
     tell(f"a restore gives cluster {survey.source.name.cluster_id}, from {survey.summary(now_ms)}")
     for line in (*survey.recency_lines(now_ms), *(f"missing: {missing}" for missing in survey.missing)):

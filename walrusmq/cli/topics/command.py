@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -36,6 +36,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, TopicDescription
@@ -416,7 +417,7 @@ def _past_moment(_: click.Context, __: click.Parameter, text: str | None) -> dat
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
 
-    if moment is not None and moment > datetime.now(UTC):
+    if moment is not None and moment > clocks.wall_datetime():
         raise click.BadParameter("that is in the future. To delete all records, leave it out")
     return moment
 

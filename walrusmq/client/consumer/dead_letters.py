@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from time import time
 
 from walrusmq.client.errors import ClientError
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 RETENTION = "retention.ms"
 MAX_USED_SHARE = 0.1
@@ -73,11 +72,11 @@ class DeadLetters:
 
     async def _is_too_old(self, timestamp_ms: int) -> bool:
         async with self._looking_up:
-            if perf_counter() - self._looked_up_at >= LOOKUP_S:
+            if clocks.steady_s() - self._looked_up_at >= LOOKUP_S:
                 await self._look_up_retention()
-                self._looked_up_at = perf_counter()
+                self._looked_up_at = clocks.steady_s()
 
-        return time() * 1000 - timestamp_ms > MAX_USED_SHARE * self._retention_ms
+        return clocks.wall_s() * 1000 - timestamp_ms > MAX_USED_SHARE * self._retention_ms
 
     async def _look_up_retention(self) -> None:
         from walrusmq.client.configs import TOPIC, configs_in, describe_request

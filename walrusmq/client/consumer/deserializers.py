@@ -12,7 +12,7 @@ from walrusmq.client.errors import ClientError, SchemaUnavailable, Unreadable
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 MAX_BATCH_S = 0.5
 """A batch ends once its deserializers have run for this long, because no heartbeat is sent meanwhile."""
@@ -108,10 +108,10 @@ class Deserializers:
         and the caller must call `try_to_load`.
         """
         presented: list[Record[Any, Any]] = []
-        deadline = perf_counter() + MAX_BATCH_S
+        deadline = clocks.steady_s() + MAX_BATCH_S
         try:
             for record in records:
-                if presented and perf_counter() > deadline:
+                if presented and clocks.steady_s() > deadline:
                     break
                 if self.is_loading and self._find_missing_schema(record) is not None:
                     break

@@ -17,7 +17,7 @@ from walrusmq.client.errors import Unreadable, check_positive
 from walrusmq.client.loop_stops import IsStopped
 from walrusmq.client.network.client_clock import TURN_S, client_clock
 from walrusmq.client.records import Record, payload_bytes
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 DEFAULT_MAX_RECORDS = 100_000
 DEFAULT_MAX_BYTES = 16 << 20
@@ -103,7 +103,7 @@ class Gatherer:
             if self._is_full:
                 return
 
-            now = perf_counter()
+            now = clocks.steady_s()
             self._due_at = min(self._due_at, now + self._limits.wait_s) if self._parts else math.inf
             if not has_counted_all:
                 await client_clock().catch_up()
@@ -131,12 +131,12 @@ class Gatherer:
 
     def _count_arrivals(self) -> bool:
         """Count records until the batch is full. Returns False if the event loop needs a turn first."""
-        yield_at = perf_counter() + TURN_S
+        yield_at = clocks.steady_s() + TURN_S
         first = [position for position in self._first if position.is_readable]
         for position in [*first, *self._fetcher.readable]:
             while not self._is_full and (records := self._find_uncounted(position)):
                 self._add(position, records)
-                if perf_counter() > yield_at:
+                if clocks.steady_s() > yield_at:
                     return False
         return True
 
@@ -195,7 +195,7 @@ class Gatherer:
     def _present(self) -> list[Record[Any, Any]]:
         """A batch ends before a record that is unreadable or lacks its schema."""
         batch: list[Record[Any, Any]] = []
-        deadline = perf_counter() + MAX_BATCH_S
+        deadline = clocks.steady_s() + MAX_BATCH_S
         for position, part in self._parts.items():
             records = position.hand_out(part.count)
             try:
@@ -204,7 +204,7 @@ class Gatherer:
                 if not batch:
                     raise
 
-            if position.hand < part.count or perf_counter() > deadline:
+            if position.hand < part.count or clocks.steady_s() > deadline:
                 break
 
         return batch

@@ -23,7 +23,7 @@ from walrusmq.client.handlers import (
     described,
 )
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 T = TypeVar("T")
 Holder = asyncio.Task[Any] | threading.Thread
@@ -62,7 +62,7 @@ class HandedRecords:
         """Where the last records came from."""
         self.advanced = asyncio.Event()
         """Set whenever records stop being in progress."""
-        self.read_at = perf_counter()
+        self.read_at = clocks.steady_s()
         """When the program last asked for records or got some, give or take a partition's turn."""
         self._fetcher = fetcher
         self._holder: Holder | None = None
@@ -77,7 +77,7 @@ class HandedRecords:
         """Make the caller the holder of the records that this position hands out next."""
         self._take_over()
         self.position = position
-        self.read_at = perf_counter()
+        self.read_at = clocks.steady_s()
 
     def claim(self, positions: list[Position]) -> None:
         """Keep what these positions have just handed out in progress, as one batch. Call this right after `finish`."""
@@ -88,7 +88,7 @@ class HandedRecords:
             position.claim(self._holder)
 
         self.position = None
-        self.read_at = perf_counter()
+        self.read_at = clocks.steady_s()
         self._claims[self._holder] = Claim(positions, self.read_at)
 
     def finish(self) -> None:

@@ -13,7 +13,6 @@ import math
 import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from functools import partial
-from time import monotonic
 
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import GROUP, USER, Position
@@ -36,7 +35,7 @@ from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 GAP_SHARE = 0.5
 """In this part of the time for a stop or a revocation, ``process`` may still fill gaps: see ``dispatcher``."""
@@ -75,7 +74,7 @@ class Reader:
     def begin_read(self) -> None:
         """Mark the caller's last records as handled, because it asks for more."""
         self._cluster.check_caller()
-        now = perf_counter()
+        now = clocks.steady_s()
         if now - self.progress.read_at >= FIRST_WARNING_S:  # a program that blocks can't be named any earlier
             self.stalls.warn()
 
@@ -85,7 +84,7 @@ class Reader:
     async def _end_turn(self) -> None:
         """Let the clients do their due work, and send the present partition to the back of the queue."""
         await self._clock.catch_up()
-        self._yield_at = monotonic() + TURN_S
+        self._yield_at = clocks.steady_s() + TURN_S
         self.begin_read()  # another task may have read meanwhile
 
         if (position := self.progress.position) is not None:
@@ -109,7 +108,7 @@ class Reader:
         progress = self.progress
         self.begin_read()
 
-        if monotonic() > self._yield_at:
+        if clocks.steady_s() > self._yield_at:
             await self._end_turn()
         if fetcher.failure is not None:
             raise fetcher.failure
@@ -180,7 +179,7 @@ class Reader:
                 yield records[at]
                 if position.unpacked is not records or position.holds or not position.hand:
                     break  # there was a seek, a pause, a commit or another reader while we waited
-                if monotonic() > self._yield_at:
+                if clocks.steady_s() > self._yield_at:
                     break
 
     async def find_unfinished(self) -> AsyncIterator[set[Position]]:
@@ -230,7 +229,7 @@ class Reader:
                     yield records[at]
                     if position.unpacked is not records or position.holds or not position.hand:
                         break
-                    if monotonic() > self._yield_at:
+                    if clocks.steady_s() > self._yield_at:
                         break
 
                 if not self.is_unfinished(position):
@@ -306,8 +305,8 @@ class Reader:
 
         No timer fires then, but fetch responses still wake us.
         """
-        deadline = perf_counter() + timeout_s
-        while not self.fetcher.readable and perf_counter() < deadline:
+        deadline = clocks.steady_s() + timeout_s
+        while not self.fetcher.readable and clocks.steady_s() < deadline:
             if not any(position.wants_more for position in self.fetcher.positions.values()):
                 raise cannot_wait("no partition is being read")
             await self.fetcher.change()
@@ -421,7 +420,7 @@ class Reader:
             self.fetcher.hold(position, GROUP)
 
         self.leaving = partitions
-        self.fill_until = perf_counter() + timeout_s * GAP_SHARE
+        self.fill_until = clocks.steady_s() + timeout_s * GAP_SHARE
         try:
             async with asyncio.timeout(timeout_s):
                 while any(map(self._is_needed, positions)):

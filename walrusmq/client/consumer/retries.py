@@ -17,8 +17,8 @@ from walrusmq.client.consumer.attempts import Attempts, Outcome
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.consumer.window import Item
 from walrusmq.client.handlers import LAST_RETRY_S
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.backoff import Backoff
-from walrusmq.runtime.timing.clock import perf_counter
 
 FIRST_RETRY_S = 0.1
 RECENT_ATTEMPTS = 32
@@ -82,7 +82,7 @@ class Retries:
         if outcome is Outcome.FAILED:
             item.backoff = item.backoff or Backoff(FIRST_RETRY_S, LAST_RETRY_S)
             pause_s = item.backoff.advance_s()
-            item.retried_s += perf_counter() - item.attempt_at + pause_s
+            item.retried_s += clocks.steady_s() - item.attempt_at + pause_s
             self._loop.call_later(pause_s, self._end_pause, item)
         elif item in self._placed:
             self._places -= 1
@@ -153,7 +153,7 @@ class Outage:
         self._warn(item, error)
         if not item.has_met_outage:
             item.has_met_outage = True
-            item.met_outage_at = perf_counter()
+            item.met_outage_at = clocks.steady_s()
             item.lone_failures = 0
             self.refused += 1
         elif self._worked_at > item.met_outage_at:
@@ -167,7 +167,7 @@ class Outage:
 
     def explain_cause(self, item: Item, error: str) -> None:
         """Log that an item's error is none of the ``outage_errors`` itself. The handler may mean to give it up."""
-        now = perf_counter()
+        now = clocks.steady_s()
         if now - self._explained_at >= OUTAGE_WARNING_S:
             self._explained_at = now
             log.warning(
@@ -183,7 +183,7 @@ class Outage:
             self._make_ready(other)
 
         if not any(self._waiting.values()) and self._began_at < math.inf:
-            log.warning("process() carries on after an outage of %.1f s", perf_counter() - self._began_at)
+            log.warning("process() carries on after an outage of %.1f s", clocks.steady_s() - self._began_at)
             self._began_at = math.inf
             self._warned_at = -math.inf
 
@@ -203,7 +203,7 @@ class Outage:
 
     def _suspect(self, item: Item, error: str) -> None:
         item.lone_failures += 1
-        now = perf_counter()
+        now = clocks.steady_s()
         if item.lone_failures >= SUSPICIOUS_FAILURES and now - self._suspected_at >= OUTAGE_WARNING_S:
             self._suspected_at = now
             log.warning(
@@ -214,7 +214,7 @@ class Outage:
             )
 
     def _warn(self, item: Item, error: str) -> None:
-        now = perf_counter()
+        now = clocks.steady_s()
         self._began_at = min(self._began_at, now)
         if now - self._warned_at >= OUTAGE_WARNING_S:
             self._warned_at = now

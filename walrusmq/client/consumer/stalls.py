@@ -16,7 +16,7 @@ from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.progress import HandedRecords, Holdup
 from walrusmq.client.handlers import FIRST_WARNING_S, NEXT_WARNING_S
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 CHECK_S = 1.0
 
@@ -63,7 +63,7 @@ class StallWatch:
 
     def warn(self) -> None:
         """Name the first record of each partition that has been held up for long."""
-        now = perf_counter()
+        now = clocks.steady_s()
         lasting = [holdup for holdup in self._holdups() if now - holdup.since >= FIRST_WARNING_S]
         first_ones = {holdup.where: holdup for holdup in sorted(lasting, reverse=True)}
 
@@ -81,7 +81,7 @@ class StallWatch:
         if oldest is None:
             return None
 
-        now = perf_counter()
+        now = clocks.steady_s()
         if now - oldest.attempt_since >= self._limit_s:
             return f"{oldest.where} at offset {oldest.offset} has taken longer than max_poll_interval_ms"
 
@@ -103,6 +103,6 @@ class StallWatch:
             self._unread_since = math.inf
             return []
 
-        self._unread_since = min(self._unread_since, perf_counter())
+        self._unread_since = min(self._unread_since, clocks.steady_s())
         since = max(self._unread_since, self._progress.read_at)
         return [Holdup(position.where, position.next_offset or 0, "the program doesn't read", since, since)]

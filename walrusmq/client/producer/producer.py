@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager
 from functools import partial
 from math import floor
-from time import time
 from types import TracebackType
 from typing import Any, Generic, Self
 
@@ -28,6 +27,7 @@ from walrusmq.client.records import HeadersLike, LoadingSerializer, SentK, SentV
 from walrusmq.client.tracing import Acceptance, Tracer, for_client
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
+from walrusmq.runtime.timing import clocks
 
 MAX_BATCH_BYTES = 1 << 20
 YIELD_AFTER_BYTES = 128 << 10
@@ -286,7 +286,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         accumulator = self._accumulator
         if partition is None and timestamp_ms is None and type(value) is bytes and self._is_plain:
             run = accumulator.run if headers is None else None
-            if key is None and run is not None and topic == run.topic and run.from_s <= time() < run.until_s:
+            if key is None and run is not None and topic == run.topic and run.from_s <= clocks.wall_s() < run.until_s:
                 room_bytes = run.room_bytes - (RECORD_OVERHEAD_BYTES + len(value))
                 if room_bytes > 0:  # the hottest path, so it calls no method of ours
                     run.room_bytes = room_bytes
@@ -296,7 +296,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     delivery.index = index = run.next_index
                     run.next_index = index + 1
                     return delivery
-            if (now_ms := floor(time() * 1000.0)) != self._checked_ms:
+            if (now_ms := floor(clocks.wall_s() * 1000.0)) != self._checked_ms:
                 self._yield_if_behind(now_ms)
             if accumulator.allowance_bytes > 0:
                 if type(key) is bytes:
@@ -304,7 +304,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     return accumulator.add_keyed(topic, now_ms, key, value, packed)
                 if key is None and headers is None:
                     return self._accept_keyless(topic, value, now_ms)
-        elif (now_ms := floor(time() * 1000.0)) != self._checked_ms:
+        elif (now_ms := floor(clocks.wall_s() * 1000.0)) != self._checked_ms:
             self._yield_if_behind(now_ms)
 
         if accumulator.allowance_bytes <= 0:
@@ -410,7 +410,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         """`send_nowait` for the command line, which has checked the record, and has no serializer or tracer."""
         if headers or self._accumulator.allowance_bytes <= 0:
             return self.send_nowait(topic, value, key, partition, time_ms, headers)
-        return self._add(topic, partition, floor(time() * 1000.0) if time_ms is None else time_ms, key, value, ())
+        return self._add(
+            topic, partition, floor(clocks.wall_s() * 1000.0) if time_ms is None else time_ms, key, value, ()
+        )
 
     def _prepare_record(
         self,
@@ -426,7 +428,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             raise IndexError(f"{topic} has no partition {partition!r}")
 
         if timestamp_ms is None:
-            timestamp_ms = floor(time() * 1000.0)
+            timestamp_ms = floor(clocks.wall_s() * 1000.0)
         elif not isinstance(timestamp_ms, int) or not 0 <= timestamp_ms <= MAX_TIMESTAMP_MS:
             raise ValueError(f"timestamp_ms must be a whole number of ms since 1970, not {timestamp_ms!r}")
 

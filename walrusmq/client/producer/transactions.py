@@ -35,7 +35,7 @@ from walrusmq.client.network.cluster import GRACE_S, Cluster
 from walrusmq.client.producer.accumulator import Accumulator
 from walrusmq.client.producer.transaction_requests import ENDED, NOT_OPEN, OLD_EPOCH, TransactionRequests
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import start_task
 
 MAX_ID_BYTES = 2**15 - 1
@@ -80,7 +80,7 @@ class Transaction:
     """Whether to try aborting although a commit was sent. The abort fails if that commit has taken effect."""
     error: BaseException | None = None
     """The error that told the caller of the abort. Each repeated commit raises it again."""
-    began_at: float = field(default_factory=perf_counter)
+    began_at: float = field(default_factory=lambda: clocks.steady_s())
 
 
 class BatchSender(Protocol):
@@ -488,7 +488,7 @@ class Transactions:
         if self._fenced is not None:
             return Fenced(*self._fenced.args)
         if _code_of(cause) in ENDED and self.current is not transaction:
-            return _explain_timeout(perf_counter() - transaction.began_at, self.requests.timeout_ms / 1000)
+            return _explain_timeout(clocks.steady_s() - transaction.began_at, self.requests.timeout_ms / 1000)
         return _wrap_as_abort(cause) if _is_retriable(cause) and not isinstance(cause, TransactionAborted) else cause
 
 

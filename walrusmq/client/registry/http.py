@@ -11,7 +11,6 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from time import monotonic
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
@@ -20,6 +19,7 @@ from walrusmq.client.network.failed_paths import FailedPaths
 from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.network.dialing import dial_blocking, most_telling
 from walrusmq.runtime.network.resolver import resolve_blocking
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.daemon_threads import is_exiting
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
@@ -132,7 +132,7 @@ class RegistryHttp:
         addresses = resolve_blocking(endpoint.host)
         addresses.sort(key=lambda address: self._failed.rank(address_text(address, endpoint.port)))
 
-        deadline = monotonic() + self._timeout_s
+        deadline = clocks.steady_s() + self._timeout_s
         errors: list[BaseException] = []
         for address in addresses:
             connect_s = self._timeout_s if address == addresses[-1] else min(self._timeout_s / 2, CONNECT_TIMEOUT_S)
@@ -142,7 +142,7 @@ class RegistryHttp:
             except (OSError, HTTPException, RegistryUnavailable) as error:
                 self._failed.add(address_text(address, endpoint.port))
                 errors.append(error)
-            if monotonic() >= deadline:  # the next request begins with another address
+            if clocks.steady_s() >= deadline:  # the next request begins with another address
                 break
         raise most_telling(errors)
 

@@ -16,7 +16,7 @@ from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.client.registry.schema_files import SchemaFile, parse_file, schema_from
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.schemas.building import Builder
 from walrusmq.schemas.formats import require
 from walrusmq.schemas.framing import frame, unframe
@@ -242,7 +242,7 @@ class SchemaDeserializer(LoadingDeserializer):
             return None
         with self._lock:
             found = self._loaded.get(framed.schema)
-            if found is None or (isinstance(found, Unknown) and found.until_s < perf_counter()):
+            if found is None or (isinstance(found, Unknown) and found.until_s < clocks.steady_s()):
                 return framed.schema
             self._loaded.use(framed.schema)
             return None
@@ -254,7 +254,7 @@ class SchemaDeserializer(LoadingDeserializer):
         except (RegistryError, InvalidSchema) as error:
             if isinstance(error, RegistryError) and error.status != NOT_FOUND:
                 raise
-            found = Unknown(f"schema {missing}: {error}", perf_counter() + UNKNOWN_FOR_S)
+            found = Unknown(f"schema {missing}: {error}", clocks.steady_s() + UNKNOWN_FOR_S)
         with self._lock:
             self._loaded[missing] = found
 

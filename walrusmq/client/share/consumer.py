@@ -44,7 +44,7 @@ from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Rules, Work
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, with_lock
 from walrusmq.client.share.session import Acknowledgement
 from walrusmq.client.tracing import Tracer, for_client
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 DEFAULT_MAX_RECORDS = 100
 MAX_FAILURES = 10_000
@@ -308,9 +308,9 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             if self._deserializers.is_loading:
                 await self._load_schemas(fetcher, taken)
 
-            deadline = perf_counter() + MAX_BATCH_S
+            deadline = clocks.steady_s() + MAX_BATCH_S
             for index, (record, lock) in enumerate(taken):
-                if records and perf_counter() > deadline:
+                if records and clocks.steady_s() > deadline:
                     fetcher.keep_for_next_read(taken[index:])
                     break
 

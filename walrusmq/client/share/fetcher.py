@@ -33,7 +33,7 @@ from walrusmq.client.share.session import OPEN, Report, Sent, ShareSession
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.text.plurals import first_few
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 LEADERS = -1
 """The `Errands` key for looking up leaders. The key for connecting to a node is that node's id."""
@@ -167,7 +167,7 @@ class ShareFetcher:
         If a leader has moved or is down, this retries. After the timeout it only warns, so that the other partitions
         are read. A group that looks further back than the timeout would gain nothing by waiting.
         """
-        deadline = perf_counter() + timeout_s
+        deadline = clocks.steady_s() + timeout_s
         done = {assigned for assigned, where in self._member.partitions().items() if where in begun}
         look_back_s: float | None = None
         while True:
@@ -182,7 +182,7 @@ class ShareFetcher:
                 look_back_s = await find_look_back_s(timeout_s)
             if look_back_s == math.inf:
                 return
-            if look_back_s > timeout_s or perf_counter() >= deadline or is_frozen(self._loop):
+            if look_back_s > timeout_s or clocks.steady_s() >= deadline or is_frozen(self._loop):
                 self._warn_of_late_start(missing)
                 return
 
@@ -224,7 +224,7 @@ class ShareFetcher:
         the fetch to one partition. Raises a ClientError.
         """
         self._cluster.check_caller()
-        began = perf_counter()
+        began = clocks.steady_s()
         while True:
             if self._fetching is not None and not self._fetching.done():
                 await asyncio.wait([self._fetching])
@@ -238,7 +238,7 @@ class ShareFetcher:
                 return []
 
             leaders = self._leaders()
-            left_s = began + timeout_s - perf_counter()
+            left_s = began + timeout_s - clocks.steady_s()
             if only is not None:
                 leaders = {node_id: Fetchable({only: own[only]}) for node_id, own in leaders.items() if only in own}
             links = [self._links[node_id] for node_id in leaders if node_id in self._links]
@@ -261,11 +261,11 @@ class ShareFetcher:
             lock.is_kept = True
 
         self._arrived.extendleft(reversed(taken))
-        self._unclaimed_at = perf_counter() + taken[0][1].lock_s
+        self._unclaimed_at = clocks.steady_s() + taken[0][1].lock_s
 
     def _claim(self, max_records: int) -> list[tuple[Record, AcquisitionLock]]:
         taken = [self._arrived.popleft() for _ in range(min(max_records, len(self._arrived)))]
-        now = perf_counter()
+        now = clocks.steady_s()
         return [(record, lock) for record, lock in taken if lock.lost is None and now < lock.expires_at]
 
     def _check(self) -> None:
@@ -279,13 +279,13 @@ class ShareFetcher:
     async def _wait_for_change(self, timeout_s: float) -> None:
         if is_frozen(self._loop):
             raise cannot_wait("no partition can be read at the moment")
-        began = perf_counter()
+        began = clocks.steady_s()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(timeout_s, TICK_S)):
                 await self.wakeup.wait()
         if self._member.assigned or HEARTBEATS in self.outages:
             return
-        waited_s = perf_counter() - began
+        waited_s = clocks.steady_s() - began
         if self._unassigned_s < SILENCE_S <= self._unassigned_s + waited_s:
             topics = ", ".join(sorted(self._member.topics))
             log.warning("share group %s has no partition for this consumer: is %s deleted?", self._member.group, topics)
@@ -312,7 +312,7 @@ class ShareFetcher:
     def _group_by_leader(self) -> Leaders:
         leaders: Leaders = {}
         partitions = self._member.partitions()
-        now = perf_counter()
+        now = clocks.steady_s()
         for gone in self._failing - self._member.assigned:
             self._recover(gone)
 
@@ -359,7 +359,7 @@ class ShareFetcher:
     def _back_off(self, assigned: Assigned, problem: ClientError) -> None:
         """Back off from a partition after an error. If the error isn't retriable, the next caller gets it."""
         self.idle_s = 0
-        self._retry_at[assigned] = perf_counter() + TICK_S
+        self._retry_at[assigned] = clocks.steady_s() + TICK_S
         self._failing.add(assigned)
         if _is_retriable(problem):
             if self.failure is None:
@@ -383,7 +383,7 @@ class ShareFetcher:
             if self.failure is not None or self._links.get(link.node_id) is not link:
                 return
 
-            link.fetched_at = perf_counter()
+            link.fetched_at = clocks.steady_s()
             link.had_records = False
             request, sent = link.session.fetch_request(partitions.assigned, most, math.ceil(wait_s * 1000))
             try:
@@ -425,7 +425,7 @@ class ShareFetcher:
             for at in range(acquired.first_offset, acquired.last_offset + 1)
         }
         self.idle_s = 0
-        now = perf_counter()
+        now = clocks.steady_s()
         self._unclaimed_at = now + UNCLAIMED_S
         link.had_records = True
         locks = session.acquire(assigned, where, counts, limit, link.fetched_at, now)
@@ -446,7 +446,7 @@ class ShareFetcher:
     async def _exchange(self, link: Link, request: Any, sent: Sent, wait_s: float = 0) -> tuple[Any, dict[Any, Any]]:
         """Send a session's next request. An error of the whole request ends the session, and is raised."""
         session = link.session
-        sent_at = perf_counter()
+        sent_at = clocks.steady_s()
         try:
             response = await session.connection.send(request, self._cluster.request_timeout_s + wait_s)
             if response.error_code:
@@ -456,7 +456,7 @@ class ShareFetcher:
             session.handle_failure(sent, error)
             self._drop(link, error)
             raise
-        return response, session.handle_response(response, sent, sent_at, perf_counter())
+        return response, session.handle_response(response, sent, sent_at, clocks.steady_s())
 
     def _drop(self, link: Link, why: ClientError) -> None:
         if self._links.get(link.node_id) is link:
@@ -516,7 +516,7 @@ class ShareFetcher:
                     log.error("the consumer ends without close(), so its answer for %s may be lost", acknowledged[0])
                 raise
 
-            now = perf_counter()
+            now = clocks.steady_s()
             while self._arrived and now >= self._unclaimed_at:
                 _, lock = self._arrived.popleft()
                 if lock.lost is None:

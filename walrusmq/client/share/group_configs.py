@@ -12,7 +12,7 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.share.records import Limit
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 RESET = "share.auto.offset.reset"
 ISOLATION = "share.isolation.level"
@@ -75,8 +75,8 @@ class ShareConfigs:
 
     async def limit(self) -> Limit:
         """Look up the delivery limit, for brokers whose fetch responses lack it. Falls back on Kafka's default."""
-        if perf_counter() >= self._ask_at:
-            self._ask_at = perf_counter() + LIMIT_AGE_S
+        if clocks.steady_s() >= self._ask_at:
+            self._ask_at = clocks.steady_s() + LIMIT_AGE_S
             try:
                 value = await self._look_up(LIMIT)
             except ClientError as error:

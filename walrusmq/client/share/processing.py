@@ -33,7 +33,7 @@ from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock
 from walrusmq.runtime.text.plurals import first_few
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 DEFAULT_RETRY_DELAY_MS = 100
 DEFAULT_OUTAGE_MS = 60_000
@@ -164,7 +164,7 @@ class Worker(ProcessCall):
             await self._fetcher.flush()  # the next job may kill the worker
             self._is_alone = False
         elif (room := self._room()) <= 0:
-            await self._wait_for_change(perf_counter() + PROBE_S if self._probe_at else math.inf)
+            await self._wait_for_change(clocks.steady_s() + PROBE_S if self._probe_at else math.inf)
         elif not await self._fetch(room):
             self.stop()
 
@@ -174,7 +174,7 @@ class Worker(ProcessCall):
             return 0
         room = min(self._rules.concurrency - len(self._running), 1 if self._is_wary else MAX_RECORDS)
         if self._probe_at is not None and len(self._waiting) >= self._rules.concurrency:
-            return min(room, int(perf_counter() >= self._probe_at))
+            return min(room, int(clocks.steady_s() >= self._probe_at))
         return room
 
     async def _fetch(self, room: int) -> bool:
@@ -201,7 +201,7 @@ class Worker(ProcessCall):
             not lock.limit.can_put_back and lock.delivery_count + 1 >= lock.limit.deliveries for _, lock in jobs
         )
         if self._probe_at is not None:
-            self._probe_at = perf_counter() + PROBE_S
+            self._probe_at = clocks.steady_s() + PROBE_S
 
         for record, lock in sorted(jobs, key=lambda job: not job[1].is_last):
             lock.is_kept = True
@@ -222,12 +222,12 @@ class Worker(ProcessCall):
 
         After `HUNG_S`, mark them as hung, unless the running job is itself on its last delivery.
         """
-        hung_at = math.inf if self._is_alone else perf_counter() + HUNG_S
+        hung_at = math.inf if self._is_alone else clocks.steady_s() + HUNG_S
         warning = asyncio.get_running_loop().call_later(SILENCE_S, self._warn_of_last_delivery)
 
         try:
             while self._is_busy and not self._is_stopping and self._fetcher.failure is None:
-                if perf_counter() < hung_at:
+                if clocks.steady_s() < hung_at:
                     await self._wait_for_change(hung_at)
                 else:
                     self._mark_hung()
@@ -283,7 +283,7 @@ class Worker(ProcessCall):
 
     def _may_begin(self, lock: AcquisitionLock) -> bool:
         """Whether a job is still wanted. Other handlers may have run since it was fetched."""
-        if lock.lost is not None or lock.ack_type is not None or perf_counter() >= lock.expires_at:
+        if lock.lost is not None or lock.ack_type is not None or clocks.steady_s() >= lock.expires_at:
             return False
         return not self._is_interrupted and not (self._is_stopping and lock.limit.can_put_back)
 
@@ -305,7 +305,7 @@ class Worker(ProcessCall):
         then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
         failure = f"handling {lock} failed in delivery {lock.delivery_count}: {described(error)!r}{then}"
         warn_with_traceback(log, failure, error)
-        self._probe_at = perf_counter() + PROBE_S
+        self._probe_at = clocks.steady_s() + PROBE_S
         if delay_s:
             self._waiting[lock] = asyncio.get_running_loop().call_later(delay_s, self._release, lock)
         else:

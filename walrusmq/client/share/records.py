@@ -21,7 +21,7 @@ from walrusmq.protocol.errors import CorruptMessage
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import unpack
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 
 class AcknowledgeType(IntEnum):
@@ -59,7 +59,7 @@ class LockSession(Protocol):
 class AcquisitionLock:
     """One delivery of a record: the lock that a session has on it.
 
-    Times come from `perf_counter`, which keeps running even if a test freezes the clock.
+    Times come from `clocks.steady_s`, which keeps running even if a test freezes the clock.
     """
 
     session: LockSession
@@ -121,7 +121,7 @@ class ShareRecord(Record[K, V]):
             or lock.session.connection.lost is not None
         ):
             return False
-        return not lock.is_doubtful and perf_counter() < lock.locked_at + lock.lock_s
+        return not lock.is_doubtful and clocks.steady_s() < lock.locked_at + lock.lock_s
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave the lock out of a copy or a pickle, because only this consumer can acknowledge the record."""

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from walrusmq.runtime.disk.files import Buffer, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 T = TypeVar("T")
 
@@ -82,9 +82,9 @@ class WatchedFiles:
             del self.under_way[number]
 
     def _sync(self, name: str, path: str, call: Callable[[T], None], argument: T) -> None:
-        began_s = perf_counter()
+        began_s = clocks.steady_s()
         self._watch(name, path, True, call, argument)
-        self.recent_syncs_s.append(perf_counter() - began_s)
+        self.recent_syncs_s.append(clocks.steady_s() - began_s)
 
     def _path(self, fd: int) -> str:
         return self._paths.get(fd, "a file")

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import gc
 import sys
-import time
 
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 
 #: The most segment files to keep open. More would gain nothing, even where the system has no limit.
 MAX_SEGMENT_FILES = 16_384
@@ -103,7 +103,7 @@ class _Survivors:
         if count <= self._known + max(self._known, FULL_SCAN_GROWTH):
             self._large_since_s = None
         elif self._large_since_s is None:
-            self._large_since_s = time.monotonic()
-        elif time.monotonic() - self._large_since_s >= FULL_SCAN_AFTER_S:
+            self._large_since_s = clocks.steady_s()
+        elif clocks.steady_s() - self._large_since_s >= FULL_SCAN_AFTER_S:
             gc.unfreeze()
             self._looks_at_all = True

@@ -155,8 +155,6 @@ class NetworkCalls:
 class ProcessCalls(ABC):
     """This process: its clocks, its limits, its memory and its user."""
 
-    perf_counter: Callable[[], float]
-    """Like ``time.perf_counter``, but out of freezegun's reach."""
     lease_clock: Callable[[], float]
     """Monotonic seconds that keep running while the machine is suspended, because a lease must expire meanwhile."""
 

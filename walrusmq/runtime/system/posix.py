@@ -39,7 +39,7 @@ class Posix(System):
     maxrss_unit_bytes = 1024
 
     def __init__(self) -> None:
-        self.perf_counter = self.lease_clock = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+        self.lease_clock = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
 
     def open(self, path: str, *, create: bool) -> int:
         return os.open(path, os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0), FILE_MODE)

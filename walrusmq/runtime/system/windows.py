@@ -44,7 +44,7 @@ class Windows(System):
     own_group_flags = 0x200  # CREATE_NEW_PROCESS_GROUP (Process Creation Flags)
 
     def __init__(self) -> None:
-        self.perf_counter = self.lease_clock = win32.perf_counter
+        self.lease_clock = win32.perf_counter
 
     def open(self, path: str, *, create: bool) -> int:
         return win32.open_shared(path, create=create)

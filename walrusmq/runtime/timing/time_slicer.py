@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterat
 from functools import partial
 from typing import Any, TypeVar
 
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 logger = logging.getLogger("walrusmq.time_slicer")
 
@@ -63,8 +63,8 @@ class TimeSlicer:
 
     __slots__ = ("_callbacks", "_ends_s", "_is_lent", "_is_scheduled", "_waiting", "clock", "large_response")
 
-    def __init__(self, clock: Callable[[], float] = perf_counter) -> None:
-        self.clock = clock
+    def __init__(self, clock: Callable[[], float] | None = None) -> None:
+        self.clock = clock or clocks.steady_s
         """Monotonic seconds."""
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._callbacks: deque[Callable[[], None]] = deque()

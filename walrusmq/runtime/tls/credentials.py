@@ -19,6 +19,7 @@ from typing import NamedTuple
 from walrusmq._extras import the_extra
 from walrusmq.runtime.disk import shared_files
 from walrusmq.runtime.text.shell_commands import backticked, quote
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.tls.certificate import Certificate, excludes_clients, read_certificate
 
 #: The size limit for a PEM file. A bundle of all public CAs is a fifth of this size.
@@ -399,9 +400,9 @@ def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
 
 def _check_dates(name: str, path: str, certificate: Certificate, cure: str = "renew it") -> None:
     what = f"the certificate {certificate.subject!r} in {path} (setting {name})"
-    if certificate.not_after_s < time.time():
+    if certificate.not_after_s < clocks.wall_s():
         raise BadCredentials(f"{what} has expired on {day_of(certificate.not_after_s)}: {cure}")
-    if certificate.not_before_s > time.time():
+    if certificate.not_before_s > clocks.wall_s():
         raise BadCredentials(f"{what} isn't valid before {day_of(certificate.not_before_s)}: check the clock")
 
 

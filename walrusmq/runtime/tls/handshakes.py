@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -14,7 +13,7 @@ from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.network.sockets import has_hung_up
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.tls.certificate import WRONG_PURPOSE, public_key, read_certificate
 from walrusmq.runtime.tls.connection import RECEIVE_BYTES, NotTls, TlsConnection
 from walrusmq.runtime.tls.credentials import Credentials
@@ -261,9 +260,9 @@ class TlsAcceptor:
             self._schedule(self._begin_some)
 
     def _begin_some(self) -> None:
-        ends_s = perf_counter() + BEGIN_FOR_S
+        ends_s = clocks.steady_s() + BEGIN_FOR_S
         try:
-            while self._waiting.count and perf_counter() < ends_s:
+            while self._waiting.count and clocks.steady_s() < ends_s:
                 self._begin(self._next_waiting())
         finally:
             self._is_begin_due = False
@@ -294,7 +293,7 @@ class TlsAcceptor:
         certificate = connection.session.getpeercert(True)
         try:
             # a resumed session skips OpenSSL's check
-            if certificate is not None and read_certificate(certificate).not_after_s < time.time():
+            if certificate is not None and read_certificate(certificate).not_after_s < clocks.wall_s():
                 raise ValueError("it has expired")
             return self._new_protocol()
         except ValueError as error:
@@ -398,7 +397,7 @@ class TlsDialer:
         try:
             if public_key(presented) != public_key(self._credentials.loaded.own_certificate):
                 return "it has another key than this node's, and there is no ssl.ca.location"
-            return "it has expired" if read_certificate(presented).not_after_s < time.time() else None
+            return "it has expired" if read_certificate(presented).not_after_s < clocks.wall_s() else None
         except ValueError:
             return "it can't be read"
 

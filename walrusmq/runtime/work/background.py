@@ -16,7 +16,7 @@ from threading import Event
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from walrusmq.runtime.limits.log_budget import LogBudget
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor
@@ -57,7 +57,7 @@ class Pace:
 
     def __init__(self) -> None:
         self._is_stopped = Event()
-        self._pause_at_s = perf_counter() + BUSY_S
+        self._pause_at_s = clocks.steady_s() + BUSY_S
         self._shared_until_s = 0.0
         self._others_cpu_s = 0.0
 
@@ -67,7 +67,7 @@ class Pace:
 
     def step(self) -> None:
         """Called by the work several times a millisecond. Raises WorkStopped."""
-        if perf_counter() >= self._pause_at_s:
+        if clocks.steady_s() >= self._pause_at_s:
             self._pause()
         if self._is_stopped.is_set():
             raise WorkStopped
@@ -75,8 +75,8 @@ class Pace:
     def _pause(self) -> None:
         time.sleep(PAUSE_S)
 
-        now_s = perf_counter()
-        others_cpu_s = time.process_time() - time.thread_time()
+        now_s = clocks.steady_s()
+        others_cpu_s = clocks.process_cpu_s() - clocks.thread_cpu_s()
         if others_cpu_s - self._others_cpu_s >= MIN_OTHERS_CPU_S:
             self._shared_until_s = now_s + SHARED_FOR_S
         self._others_cpu_s = others_cpu_s
@@ -259,7 +259,7 @@ class FairThreads:
             client = heappop(self._next)[-1]
             work, done = self._waiting[client].popleft()
             self._idle_threads -= 1
-            end = partial(self._ended, client, done, perf_counter())
+            end = partial(self._ended, client, done, clocks.steady_s())
 
             try:
                 future = self._executor.submit(work)
@@ -271,7 +271,7 @@ class FairThreads:
     def _ended(self, client: Client, done: Callable[[Any], None], began_s: float, future: Future[Any]) -> None:
         self._idle_threads += 1
 
-        now_s = perf_counter()
+        now_s = clocks.steady_s()
         if now_s > self._period_ends_s:
             self._used_s.clear()
             self._period_ends_s = now_s + PERIOD_S

@@ -10,13 +10,13 @@ from abc import ABC, abstractmethod
 from concurrent.futures import Future
 
 from walrusmq.runtime.system import system
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 
 
 class RealTimeLoop(asyncio.SelectorEventLoop):
     """Uses real time even while a test freezes the clock. Otherwise no wait would ever end."""
 
-    time = staticmethod(perf_counter)
+    time = staticmethod(clocks.steady_s)
 
 
 class LoopThread(ABC):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-import time
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from walrusmq._extras import the_extra
+from walrusmq.runtime.timing import clocks
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import LimitExceeded
 
@@ -70,12 +70,12 @@ class Matcher:
         self._left_s = MAX_MATCHING_S
 
     def matches(self, pattern: str, text: str) -> bool:
-        started_s = time.thread_time()
+        started_s = clocks.thread_cpu_s()
         try:
             if self._left_s > 0:
                 return compiled(pattern).search(text, timeout=self._left_s, concurrent=True) is not None
         except (TimeoutError, MemoryError, RuntimeError):
             self._left_s = 0
         finally:
-            self._left_s -= time.thread_time() - started_s
+            self._left_s -= clocks.thread_cpu_s() - started_s
         raise LimitExceeded(f"the pattern {shown(pattern)} takes too long")

@@ -17,7 +17,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.arguments import check_seconds
 from walrusmq.testing.at_least_once.fixes import (
     COMMIT_WHOLE_BATCHES,
@@ -186,9 +186,9 @@ class CommitCheck:
             group = self._controls.groups.get(self._name)
             if group is None or group.state != "Stable" or group.members != members:
                 members = group.members if group else ()
-                since_s = perf_counter()
+                since_s = clocks.steady_s()
                 return False
-            return perf_counter() > since_s + self._hold_s
+            return clocks.steady_s() > since_s + self._hold_s
 
         timeout_s = 2 * self._hold_s + PROMPT_S
         return self._until(lambda: self._is_dead() or self._committed(records) or is_over(), timeout_s)
@@ -216,9 +216,9 @@ class CommitCheck:
         self._cleanup.close()
 
     def _until(self, condition: Callable[[], object], timeout_s: float) -> bool:
-        ends_s = perf_counter() + timeout_s
+        ends_s = clocks.steady_s() + timeout_s
         while True:
-            is_last_try = perf_counter() > ends_s
+            is_last_try = clocks.steady_s() > ends_s
             if self._is_cancelled:
                 raise RuntimeError("this check was cancelled")
             if (is_met := bool(condition())) or is_last_try:
@@ -285,8 +285,8 @@ class CommitCheck:
 
     def _is_dead(self) -> bool:
         if not self._is_disconnected() or self._alive_at_s == math.inf:
-            self._alive_at_s = perf_counter()
-        return perf_counter() > self._alive_at_s + DEAD_S
+            self._alive_at_s = clocks.steady_s()
+        return clocks.steady_s() > self._alive_at_s + DEAD_S
 
     def _is_disconnected(self) -> bool:
         return all(connection.is_closing for connection in self._readers.of(self._group))

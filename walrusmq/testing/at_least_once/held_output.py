@@ -20,7 +20,7 @@ from walrusmq.broker.handlers.produce import copy_batches
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.faults.aims import api_name, part_of, partitions_of, topic_name
 from walrusmq.testing.faults.injection import Handler, api_named
 from walrusmq.testing.faults.refusals import refuse_part
@@ -53,7 +53,7 @@ def outputs_in(request: Any, context: Context) -> list[Output]:
             batch=bytes(topic.partition_data[0].records or b""),
             client_id=context.client_id or "",
             transactional_id=request.transactional_id,
-            at_s=perf_counter(),
+            at_s=clocks.steady_s(),
         )
         for topic in request.topic_data
         if topic.partition_data
@@ -121,7 +121,7 @@ class HeldOutput:
             self._transactions.add(request.transactional_id)
             return serve(request, context)
 
-        is_freeing = perf_counter() < self._freed.get(context.connection.sender, -math.inf) + FREEING_S
+        is_freeing = clocks.steady_s() < self._freed.get(context.connection.sender, -math.inf) + FREEING_S
         has_other_topics = not all(map(self._is_output, written))
         if request.acks and (self._topics is not None or is_freeing or has_other_topics):
             return self._refuse(serve, request, context)
@@ -144,10 +144,10 @@ class HeldOutput:
     async def _held(
         self, serve: Handler, request: Any, context: Context, is_blocking: asyncio.Event | None = None
     ) -> Any:
-        wait_ends_s = perf_counter() + self._max_wait_s
+        wait_ends_s = clocks.steady_s() + self._max_wait_s
         while not self._is_released:  # another thread sets this, for the nodes of a whole cluster
-            if is_blocking is not None and is_blocking.is_set() and perf_counter() > wait_ends_s:
-                self._freed[context.connection.sender] = perf_counter()
+            if is_blocking is not None and is_blocking.is_set() and clocks.steady_s() > wait_ends_s:
+                self._freed[context.connection.sender] = clocks.steady_s()
                 return self._refuse(serve, request, context)
             await asyncio.sleep(POLL_S)
             if context.connection.is_closing:

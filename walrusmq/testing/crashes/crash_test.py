@@ -13,7 +13,7 @@ from signal import Signals
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.crashes import failures
 from walrusmq.testing.crashes.failures import Failure, Kill, NoVerdict, listed
 from walrusmq.testing.crashes.inputs import BATCH_RECORDS, Inputs, whole_batches
@@ -81,7 +81,7 @@ class CrashTest:
         self._burst = 0
         self._reading_s = 0.0
         """How long the latest call of ``results`` took."""
-        self._began_s = perf_counter()
+        self._began_s = clocks.steady_s()
         self._status: Status
 
     def run(self) -> None:
@@ -153,10 +153,10 @@ class CrashTest:
 
         # A service with offsets of its own gets the time to save them once.
         limit_s = self._options.stall_s if self._keeps_own_offsets() else self._options.timeout_s
-        began_s = perf_counter()
+        began_s = clocks.steady_s()
         self._supervisor.kill_at(Moment.AT_COMMIT)
         has_committed = self._feed_until(lambda: self._status.is_killed, limit_s)
-        waited_s = perf_counter() - began_s
+        waited_s = clocks.steady_s() - began_s
 
         self._kill_and_recover(Moment.AT_COMMIT if has_committed else Moment.RANDOM)
         if not has_committed and not self._keeps_own_offsets():
@@ -212,8 +212,8 @@ class CrashTest:
         self._send(whole_batches(self._inputs.usual_backlog))
 
         # A service may exit when its output fails. That is as good as a kill.
-        ends_s = perf_counter() + self._options.stall_s
-        while perf_counter() < ends_s and self._supervisor.status().exit_status is None:
+        ends_s = clocks.steady_s() + self._options.stall_s
+        while clocks.steady_s() < ends_s and self._supervisor.status().exit_status is None:
             sleep(POLL_S)
 
     def _crash_at_random(self, share: float) -> None:
@@ -231,12 +231,12 @@ class CrashTest:
 
     def _wait_for_moment(self, share: float) -> None:
         """Keep the service busy up to this point of its cycle."""
-        ends_s = perf_counter() + find_delay_s(share, self._inputs.result_pause_s)
+        ends_s = clocks.steady_s() + find_delay_s(share, self._inputs.result_pause_s)
         feeding_s = POLL_S + (1 + PAUSE_PER_READING) * self._reading_s
-        self._feed_until(lambda: False, ends_s - perf_counter() - feeding_s)
-        sleep(max(0, ends_s - perf_counter()))
+        self._feed_until(lambda: False, ends_s - clocks.steady_s() - feeding_s)
+        sleep(max(0, ends_s - clocks.steady_s()))
 
-        self._send(self._inputs.shortfall(perf_counter()) + self._burst)
+        self._send(self._inputs.shortfall(clocks.steady_s()) + self._burst)
         sleep(QUIET_S * (1 + share))
 
     def _stop_at_each_moment(self, signal: Signals, *, has_kafka_output: bool) -> None:
@@ -288,9 +288,9 @@ class CrashTest:
             self.warnings.append(f"{SIGNAL_NAMES[signal]} didn't reach the service: {error}")
 
     def _wait_for_exit(self, limit_s: float) -> bool:
-        ends_s = perf_counter() + limit_s
+        ends_s = clocks.steady_s() + limit_s
         while not self._supervisor.status().has_ended:
-            if perf_counter() > ends_s:
+            if clocks.steady_s() > ends_s:
                 return False
             sleep(POLL_S)
         return True
@@ -342,10 +342,10 @@ class CrashTest:
         except OSError as error:
             raise NoVerdict(f"the service can't be started: {error}") from None
 
-        ends_s = perf_counter() + self._options.timeout_s
+        ends_s = clocks.steady_s() + self._options.timeout_s
         self._refresh_status()
         while not self._status.start_offsets:
-            if perf_counter() > ends_s:
+            if clocks.steady_s() > ends_s:
                 raise self._timed_out(f"didn't read {self._options.topic!r}")
             sleep(POLL_S)
             self._refresh_status()
@@ -353,14 +353,14 @@ class CrashTest:
         self._wait_for_group()
         if self._status.behaviour.is_share_group:
             self._wait_for_share_partitions()
-        self._inputs.begin_run(perf_counter())
+        self._inputs.begin_run(clocks.steady_s())
 
     def _wait_for_group(self) -> None:
         """A service may read the topic with several groups, and another may be the first to start."""
         group = self._options.group
-        ends_s = perf_counter() + min(OTHER_GROUP_S, self._options.timeout_s)
+        ends_s = clocks.steady_s() + min(OTHER_GROUP_S, self._options.timeout_s)
         while (groups := self._status.behaviour.groups) and group not in groups:
-            if perf_counter() > ends_s:
+            if clocks.steady_s() > ends_s:
                 raise NoVerdict(f"the service reads as the group {min(groups)!r}, not {group!r}")
             sleep(POLL_S)
             self._refresh_status()
@@ -368,9 +368,9 @@ class CrashTest:
     def _wait_for_share_partitions(self) -> None:
         """A share group skips what a partition gets before its first fetch, and a key may choose any partition."""
         needed = self._partition_count if self._options.key else 1
-        ends_s = perf_counter() + self._options.timeout_s
+        ends_s = clocks.steady_s() + self._options.timeout_s
         while not self._status.start_offsets or len(self._supervisor.committed_offsets()) < needed:
-            if perf_counter() > ends_s:
+            if clocks.steady_s() > ends_s:
                 raise self._timed_out(f"didn't read all partitions of {self._options.topic!r}")
             sleep(POLL_S)
             self._refresh_status()
@@ -381,12 +381,12 @@ class CrashTest:
         options = self._options
         awaited = inputs.missing_from_earlier_runs()
         arrived: set[int] = set()
-        progress_s = perf_counter()
+        progress_s = clocks.steady_s()
         pause_s = POLL_S
         has_reported = False
 
         while True:
-            now_s = perf_counter()  # before the results are read, which may take long
+            now_s = clocks.steady_s()  # before the results are read, which may take long
             self._feed(pause_s)
             missing = inputs.missing_from_earlier_runs()
             if not missing and self._has_new_results():
@@ -395,7 +395,7 @@ class CrashTest:
             awaited |= missing  # a service may drop its results at the start, and rebuild them
             if newly_arrived := awaited - missing - arrived:
                 arrived |= newly_arrived
-                progress_s = perf_counter()
+                progress_s = clocks.steady_s()
 
             if not has_reported and (late := inputs.overtaken_by(now_s - PATIENCE_S)):
                 has_reported = True
@@ -440,21 +440,21 @@ class CrashTest:
         raise failures.loss(lost, kill, self._status, grace_s)
 
     def _feed_until(self, condition: Callable[[], bool], limit_s: float) -> bool:
-        ends_s = perf_counter() + limit_s
+        ends_s = clocks.steady_s() + limit_s
         while not condition():
-            if perf_counter() > ends_s:
+            if clocks.steady_s() > ends_s:
                 return False
             self._feed(POLL_S)
         return True
 
     def _feed(self, pause_s: float) -> None:
         """Top up the backlog, let the service work, and look at what it has done."""
-        self._send(self._inputs.shortfall(perf_counter()))
+        self._send(self._inputs.shortfall(clocks.steady_s()))
         sleep(max(pause_s, min(PAUSE_PER_READING * self._reading_s, MAX_PAUSE_S)))
 
-        began_s = perf_counter()
+        began_s = clocks.steady_s()
         self._read_results()
-        self._reading_s = perf_counter() - began_s
+        self._reading_s = clocks.steady_s() - began_s
         self._refresh_status()
 
     def _send(self, count: int) -> None:
@@ -478,9 +478,9 @@ class CrashTest:
         self._has_had_results |= bool(result_counts)
         if unsent := result_counts.keys() - self._inputs.positions.keys():
             raise NoVerdict(f"results() names {listed(unsent)}, which this test hasn't sent")
-        self._inputs.update(result_counts, perf_counter())
+        self._inputs.update(result_counts, clocks.steady_s())
 
-        if replaced := self._inputs.vanished_by(perf_counter() - min(PATIENCE_S, self._options.grace_s)):
+        if replaced := self._inputs.vanished_by(clocks.steady_s() - min(PATIENCE_S, self._options.grace_s)):
             advice = "If results replace each other, as in an upsert, give each input an id of its own"
             raise NoVerdict(f"without a crash, the result of {listed(replaced)} has disappeared. {advice}")
 
@@ -494,7 +494,7 @@ class CrashTest:
             raise NoVerdict("the service has survived its kill, as a container or a daemon does")
 
     def _report(self, text: str) -> None:
-        report_step(f"{perf_counter() - self._began_s:.1f} s: {text}")
+        report_step(f"{clocks.steady_s() - self._began_s:.1f} s: {text}")
 
     def _timed_out(self, what: str) -> NoVerdict:
         reason = f"the service {what} within {self._options.timeout_s:g} s{self._after_kill()}"

@@ -14,9 +14,8 @@ from typing import IO, TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
-from walrusmq.runtime.system import system
 from walrusmq.runtime.system.process_tree import ProcessTree
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.guarded_command import guarding
 from walrusmq.testing.at_least_once.held_output import HeldOutput
 from walrusmq.testing.crashes.service_run import ServiceRun
@@ -157,7 +156,7 @@ class Supervisor:
         """Send inputs, given as arguments of `Producer.enqueue`."""
 
         async def send_all() -> list[Position]:
-            now_ms = system.real_now_ms()
+            now_ms = clocks.real_wall_ms()
             deliveries = [
                 await self._producer.enqueue(self._topic, timestamp_ms=now_ms, **record) for record in records
             ]
@@ -261,8 +260,8 @@ class Supervisor:
             memberships = run.memberships
             run.memberships = set()
 
-        ends_s = perf_counter() + DISCONNECT_S
-        while not all(connection.is_closing for connection, _ in memberships) and perf_counter() < ends_s:
+        ends_s = clocks.steady_s() + DISCONNECT_S
+        while not all(connection.is_closing for connection, _ in memberships) and clocks.steady_s() < ends_s:
             time.sleep(POLL_S)
         self._own_groups.update(group for connection, group in memberships if connection.is_closing)
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable
 
-from walrusmq.runtime.system import system
-from walrusmq.runtime.timing.clock import SystemClock
-from walrusmq.testing.process.unpatched import patched_now_ms
+from walrusmq.runtime.timing import clocks
+from walrusmq.runtime.timing.clocks import SystemClock
 
 
 class Clock(SystemClock):
@@ -16,14 +15,14 @@ class Clock(SystemClock):
     Advancing it ages records, for example for retention. Timeouts and sessions still use real time.
     """
 
-    def __init__(self, tests_now_ms: Callable[[], int | None] = patched_now_ms) -> None:
+    def __init__(self, tests_now_ms: Callable[[], int | None] = clocks.mocked_wall_ms) -> None:
         """``tests_now_ms`` reads the test's clock, and gives None if it can't."""
         self._tests_now_ms = tests_now_ms
         self._ahead_ms = 0
 
     def now_ms(self) -> int:
         """Milliseconds since 1970."""
-        return system.real_now_ms() + self._ahead_ms
+        return clocks.real_wall_ms() + self._ahead_ms
 
     def _clients_now_ms(self) -> int:
         """The time by the test's clock, which may be mocked.

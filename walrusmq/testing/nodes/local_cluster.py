@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from walrusmq.broker.node import Node
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.errors import Forked
 from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.nodes.clock import Clock
@@ -290,8 +290,8 @@ class LocalCluster(LocalControls):
             raise RuntimeError(
                 f"this call needs all nodes in brokers, but node {min(external)} has joined from outside"
             )
-        ends_s = perf_counter() + FAILOVER_TIMEOUT_S
-        while perf_counter() < ends_s:
+        ends_s = clocks.steady_s() + FAILOVER_TIMEOUT_S
+        while clocks.steady_s() < ends_s:
             for host in self._serving():
                 if (node := host.node) is not None and node.log.core.may_serve:
                     return host

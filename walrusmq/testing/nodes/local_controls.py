@@ -25,7 +25,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import count_between
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing.at_least_once.commit_check import CommitCheck
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
@@ -493,7 +493,7 @@ class LocalControls(Contents):
         self._settle_markers()
 
         answers: dict[TopicPartition, T] = {}
-        ends_s = perf_counter() + FAILOVER_TIMEOUT_S
+        ends_s = clocks.steady_s() + FAILOVER_TIMEOUT_S
         while True:
             leaders = self._leaders(wanted)
             by_host: dict[Host, list[TopicPartition]] = defaultdict(list)
@@ -507,7 +507,7 @@ class LocalControls(Contents):
             missing = [partition for partition in leaders if partition not in answers]
             if not missing:
                 return answers
-            if perf_counter() > ends_s:
+            if clocks.steady_s() > ends_s:
                 raise TimeoutError(f"{named(missing[0])} has no leader that answers after {FAILOVER_TIMEOUT_S:g} s")
             time.sleep(POLL_S)
 

@@ -25,9 +25,10 @@ from typing import Any
 
 import walrusmq
 from walrusmq.runtime.system.piped_process import PipedProcess
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.errors import Forked, ProcessDied
 from walrusmq.testing.process.messages import GREETING, Kind, encode, read_messages, write_all
-from walrusmq.testing.process.unpatched import patched_now_ms, receive, start_thread
+from walrusmq.testing.process.unpatched import receive, start_thread
 from walrusmq.testing.strict.notes import NOTES
 
 __tracebackhide__ = True
@@ -225,7 +226,7 @@ class Child:
         if kind is Kind.RESULT and (answers := self._calls.get(number)) is not None:
             answers.put(body)
         elif kind is Kind.TIME:
-            self._outgoing.put(encode(Kind.TIME, number, dumps(patched_now_ms())))
+            self._outgoing.put(encode(Kind.TIME, number, dumps(clocks.mocked_wall_ms())))
         elif kind is Kind.LOG:
             LOG.add(body.decode())
         elif kind is Kind.LOG_RECORD:
@@ -257,7 +258,7 @@ class NoChild:
     def __init__(self) -> None:
         from walrusmq.testing.process.hosted import Hosted
 
-        self._hosted = Hosted(patched_now_ms, adopt=lambda _: None)
+        self._hosted = Hosted(clocks.mocked_wall_ms, adopt=lambda _: None)
         self.release = self._hosted.release
 
     def call(self, method: str, *arguments: object) -> Any:

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar, cast
 
 from walrusmq.runtime.system.piped_process import working_folder
-from walrusmq.runtime.timing.clock import SystemClock
+from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.testing.arguments import portable
 from walrusmq.testing.errors import Forked, ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault

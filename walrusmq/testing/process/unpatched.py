@@ -6,7 +6,6 @@ into greenlets. The C modules ``_thread`` and ``_queue`` keep working through al
 
 from __future__ import annotations
 
-import datetime
 import sys
 import time
 from _queue import Empty, SimpleQueue
@@ -58,19 +57,6 @@ def receive(queue: SimpleQueue[T], timeout_s: float) -> T:
 
 def _has_greenlets() -> bool:
     return str(getattr(time.sleep, "__module__", "")).startswith(("gevent", "eventlet"))
-
-
-def patched_now_ms() -> int | None:
-    """The time by the test's clock, even if it is mocked. None if the mock returns no usable time.
-
-    A broker needs this to accept records with mocked timestamps. It uses ``datetime``, because freezegun gives some
-    callers the real ``time.time``.
-    """
-    try:
-        seconds = datetime.datetime.now().timestamp()
-    except Exception:  # a mock may raise anything
-        return None
-    return int(seconds * 1000) if isinstance(seconds, float) else None
 
 
 def running_library() -> ModuleType | None:

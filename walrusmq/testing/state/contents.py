@@ -12,7 +12,7 @@ from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import Gaps, count_between
 from walrusmq.client.records import HeadersLike, Record
-from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.results import Group
 from walrusmq.testing.waits import Waits
 
@@ -114,7 +114,7 @@ class Contents(Waits):
         async def send() -> RecordMetadata:
             from walrusmq.client import Producer
 
-            at_ms = system.real_now_ms() if timestamp_ms is None else timestamp_ms
+            at_ms = clocks.real_wall_ms() if timestamp_ms is None else timestamp_ms
             async with Producer(servers, client_id=OWN_CLIENT_ID, compression_type=None) as producer:
                 return await producer.send(
                     topic, value, key=key, headers=headers, partition=partition, timestamp_ms=at_ms

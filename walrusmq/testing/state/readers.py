@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
 from walrusmq.client.records import Record
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.faults.aims import api_name, fetch_offsets, partitions_of
 from walrusmq.testing.faults.injection import Handler
 from walrusmq.testing.polling import Polling
@@ -72,7 +72,7 @@ class Readers:
             software=connection.software,
             share_group=share_group,
             offsets=offsets,
-            at_s=perf_counter(),
+            at_s=clocks.steady_s(),
         )
 
         for oldest in list(self._readers)[:-MAX_READERS]:
@@ -94,7 +94,7 @@ class Readers:
             else:
                 if group.members != members:  # an earlier fetch may be that of a partition's former owner
                     members = group.members
-                    since_s = perf_counter()
+                    since_s = clocks.steady_s()
                     self._controls._end_waiting_fetches()  # live consumers then show themselves at once
 
                 why = next(self._unread(group, groups, since_s), "")
@@ -143,7 +143,7 @@ class Readers:
     def _unread(self, group: Group, groups: Mapping[str, Group], since_s: float) -> Iterator[str]:
         """Describe each partition that its member hasn't fetched since then."""
         readers = [reader for reader in self._readers.copy().values() if reader.at_s >= since_s]
-        has_waited = perf_counter() > since_s + SHARED_CLIENT_ID_S
+        has_waited = clocks.steady_s() > since_s + SHARED_CLIENT_ID_S
 
         # The members whose fetches can't be told from this group's. A ShareFetch names its group.
         if group.is_share_group:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.server.handling import when_ready
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.faults.aims import api_name
 from walrusmq.testing.faults.refusals import changed
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
@@ -79,7 +79,7 @@ class LateAssignments:
 
     def _is_starting(self, group: str, assignment: Any) -> bool:
         """Whether all of these topics are new to the group."""
-        now_s = perf_counter()
+        now_s = clocks.steady_s()
         keys = [(group, topic.topic_id) for topic in assignment.topic_partitions]
         for key in keys:
             self._started_s[key] = self._started_s.get(key, now_s)

@@ -22,7 +22,7 @@ from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.server.handling import Unanswered, when_ready
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.faults.aims import api_name, api_of, partitions_of, topic_name, topics_in
 from walrusmq.testing.faults.refusals import changeable, refuse_part
 from walrusmq.testing.polling import POLL_S
@@ -103,15 +103,15 @@ class Change:
 
     @property
     def is_hidden(self) -> bool:
-        return perf_counter() < self.shown_s
+        return clocks.steady_s() < self.shown_s
 
     @property
     def is_over(self) -> bool:
-        return perf_counter() >= self.opened_s
+        return clocks.steady_s() >= self.opened_s
 
     def begin(self) -> None:
         """Count the delay from now."""
-        self.shown_s = perf_counter() + LATE_S
+        self.shown_s = clocks.steady_s() + LATE_S
         self.opened_s = self.shown_s + (OPENING_S if self.kind is Kind.CREATION else 0)
 
     def has_added(self, index: int | None) -> bool:
@@ -266,7 +266,7 @@ def _refuse(change: Change, request: Any, context: Context) -> ErrorCode:
         return ErrorCode.NONE
 
     # A client has heard of an added partition from some broker. This one then admits that it knows it too.
-    now_s = perf_counter()
+    now_s = clocks.steady_s()
     change.shown_s = min(change.shown_s, now_s)
     if api == "Produce":
         change.opened_s = max(change.opened_s, min(now_s + BURST_S, change.shown_s + 2 * OPENING_S))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from walrusmq.broker.server.handling import when_ready
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
-from walrusmq.runtime.timing.clock import perf_counter
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.faults.aims import api_name, topic_name
 from walrusmq.testing.polling import POLL_S
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
@@ -81,8 +81,8 @@ class Holds:
             self.release(key)
 
         conditions = self._are_done.copy()
-        ends_s = perf_counter() + SETTLE_S
-        while not all(is_done() for is_done in conditions.values()) and perf_counter() < ends_s:
+        ends_s = clocks.steady_s() + SETTLE_S
+        while not all(is_done() for is_done in conditions.values()) and clocks.steady_s() < ends_s:
             yield
         self._forget(conditions)
 

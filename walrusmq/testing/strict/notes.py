@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.at_least_once.fixes import library_of
 from walrusmq.testing.strict.delays import REMEDIES, Delay, in_order
 
@@ -31,7 +31,7 @@ class Note:
     is_remark: bool = False
     library: str = ""
     """That of the client which was affected."""
-    at_ms: int = field(default_factory=system.real_now_ms, compare=False)
+    at_ms: int = field(default_factory=clocks.real_wall_ms, compare=False)
 
 
 class Repeats(NamedTuple):

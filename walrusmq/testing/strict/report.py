@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from walrusmq.runtime.system import system
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing.project import PROJECT
 from walrusmq.testing.strict.delays import in_order
 from walrusmq.testing.strict.notes import HEADING, NOTES, Note, Repeats, explain
@@ -52,7 +52,7 @@ def add_notes(report: pytest.TestReport, *, has_missed_mark: bool) -> None:
     global _began_ms
     if report.when == "setup":
         _effects.clear()
-        _began_ms = system.real_now_ms() - round(report.duration * 1000)
+        _began_ms = clocks.real_wall_ms() - round(report.duration * 1000)
     if report.failed:
         _wait_for_notes()
 
@@ -64,7 +64,7 @@ def add_notes(report: pytest.TestReport, *, has_missed_mark: bool) -> None:
         setattr(report, MISSED_MARK, True)
 
     if report.failed:
-        setattr(report, SPAN, [_began_ms, system.real_now_ms()])
+        setattr(report, SPAN, [_began_ms, clocks.real_wall_ms()])
         _add_section(report, list(_effects), HEADING)
     if report.failed and has_missed_mark:
         report.sections.append((SECTION, WHY_MISSED))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +20,7 @@ from walrusmq.client import Admin, ClientError
 from walrusmq.client.offsets.lookups import Segment
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.cli.dev.node_process import DevNode
@@ -69,7 +69,7 @@ class Show:
         self._servers = ",".join(node["listen"] for node in details)
         self._admin = Admin(self._servers, request_timeout_ms=REQUEST_TIMEOUT_MS)
         self._traffic = traffic.Traffic(self._servers)
-        self._began_s = time.monotonic()
+        self._began_s = clocks.steady_s()
         self._down: dict[int, float | None] = {}
         """The restart time of each dead node, or None if the node waits for the user to press its key."""
         self._starting: set[int] = set()
@@ -112,7 +112,7 @@ class Show:
         async with Admin(self._servers, request_timeout_ms=int(START_TIMEOUT_S * 1000)) as admin:
             request = DescribeClusterRequest(include_details=True)
             while sum(node.is_voter for node in (await admin.ask(request)).details) < MIN_NODES:
-                if time.monotonic() - self._began_s > START_TIMEOUT_S:
+                if clocks.steady_s() - self._began_s > START_TIMEOUT_S:
                     raise Failed(f"the nodes haven't formed a cluster after {START_TIMEOUT_S:.0f} s")
                 await asyncio.sleep(POLL_S)
             await admin.create_topic(traffic.TOPIC, partitions=len(traffic.RECORDS_PER_TICK), configs=traffic.SETTINGS)
@@ -131,7 +131,7 @@ class Show:
             say(f"A line of input with {numbers} kills that node, or brings it back.\n")
 
     def _tell(self, event: str) -> None:
-        minutes, seconds = divmod(int(time.monotonic() - self._began_s), 60)
+        minutes, seconds = divmod(int(clocks.steady_s() - self._began_s), 60)
         say(f"{minutes}:{seconds:02}  {event}")
 
     def _handle_keys(self) -> None:
@@ -147,7 +147,7 @@ class Show:
 
         for node_id, node in list(self._nodes.items()):
             if node_id in self._down:
-                if (at_s := self._down[node_id]) is not None and time.monotonic() > at_s:
+                if (at_s := self._down[node_id]) is not None and clocks.steady_s() > at_s:
                     self._restart(node)
             elif (end := node.end()) is not None:
                 if node.was_removed:
@@ -155,7 +155,7 @@ class Show:
                     self._tell(end)
                 else:
                     self._record_exit(
-                        node, f"{end}. It is back in {BACK_AFTER_S:.0f} s", time.monotonic() + BACK_AFTER_S
+                        node, f"{end}. It is back in {BACK_AFTER_S:.0f} s", clocks.steady_s() + BACK_AFTER_S
                     )
             elif node_id in self._starting and (details := node.readiness()) is not None:
                 self._record_restart(node_id, details)

@@ -28,8 +28,8 @@ from walrusmq.client.offsets.committed import fetch_some_committed
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.backoff import Backoff
-from walrusmq.runtime.timing.clock import perf_counter
 from walrusmq.runtime.work.tasks import SharedWork
 
 JOINING = "join"
@@ -233,7 +233,7 @@ class Group:
             return
 
         log.error("the consumer leaves group %s until the program reads again: %s", self.member.group, why)
-        self._stuck_at = perf_counter()
+        self._stuck_at = clocks.steady_s()
         self._until_stuck.reschedule(self._reader.loop.time())
         self._until_stuck = None
 
@@ -564,10 +564,10 @@ class Group:
         if is_frozen(asyncio.get_running_loop()):
             log.warning("group %s gets no heartbeats while the clock is frozen: %s", self.member.group, ADVICE)
 
-        sent_at = perf_counter()
+        sent_at = clocks.steady_s()
         while True:
             await self._wait_for_next_heartbeat(sent_at)
-            sent_at = perf_counter()
+            sent_at = clocks.steady_s()
 
             try:
                 await self._heartbeat()
@@ -583,7 +583,7 @@ class Group:
             pause_s = min(pause_s, self._reconciliation.interval_ms / 1000)
         self._interval_changed.clear()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(sent_at + pause_s - perf_counter()):
+            async with asyncio.timeout(sent_at + pause_s - clocks.steady_s()):
                 await self._interval_changed.wait()
 
     async def _heartbeat(self) -> None:
