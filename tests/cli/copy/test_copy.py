@@ -95,6 +95,34 @@ def test_records_and_settings_arrive_unchanged(source: Broker, target: Broker, c
     assert copy("t") == (0, "copied 0 records of t, and the offsets of 0 groups\n")
 
 
+def test_it_says_before_the_first_record_that_offsets_will_differ_and_gives_the_new_ends(
+    source: Broker, target: Broker, copy: Copy, capsys: pytest.CaptureFixture[str]
+) -> None:
+    source.create_topic("t", partitions=2)
+    for value in "abcde":
+        source.send("t", value, partition=0)
+    delete_records(source.bootstrap_servers, "t", 2)
+
+    with killed_at(3, arrives=False):
+        copy("t")
+    assert target.records("t") == []
+    assert "t gets other offsets on the target" in capsys.readouterr().err
+
+    code, said = copy("t", "--json")
+    assert (code, "the end offsets of t differ on the target (t-0: 5 is now 3)" in said) == (0, True)
+    changed = json.loads(said.splitlines()[-1])["changed_ends"]
+    assert changed == [{"topic": "t", "partition": 0, "source": 5, "target": 3}]
+
+
+def test_a_single_marker_at_the_end_counts_as_other_offsets(source: Broker, copy: Copy) -> None:
+    source.create_topic("t")
+    fill_with_gaps(source.bootstrap_servers, "t", 1)
+
+    code, said = copy("t")
+    assert code == 0
+    assert said.count("t gets other offsets on the target") == said.count("(t-0: 3 is now 2)") == 1
+
+
 def test_the_brokers_retention_is_carried_and_what_is_not_is_named(
     source: Broker, target: Broker, copy: Copy, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -132,7 +160,8 @@ def test_every_offset_is_translated_exactly_though_the_source_is_compacted_later
     offsets = range(copied[-1].offset + 2)
     for offset in offsets:
         commit(servers, f"g{offset}", "t", offset)
-    assert copy("t") == (0, f"copied 0 records of t, and the offsets of {len(offsets)} groups\n")
+    code, said = copy("t")
+    assert (code, said.splitlines()[-1]) == (0, f"copied 0 records of t, and the offsets of {len(offsets)} groups")
     assert [each.value for each in target.records("t")] == [each.value for each in copied]
     expected = [sum(each.offset < offset for each in copied) for offset in offsets]
     assert [committed(target.bootstrap_servers, f"g{offset}") for offset in offsets] == expected

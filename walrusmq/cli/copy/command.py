@@ -123,6 +123,10 @@ async def copy(
         "records": {name: progress.records[name] for name in sorted(transfer.topics)},
         "groups": sorted(transfer.groups.copied.keys() - left_out.keys()),
         "groups_left_out": left_out,
+        "changed_ends": [
+            {"topic": where.topic, "partition": where.partition, "source": theirs, "target": ours}
+            for where, (theirs, ours) in transfer.changed_ends.items()
+        ],
         "notes": list(progress.notes),
         **({"schemas": schemas.copied} if schemas else {}),
     }

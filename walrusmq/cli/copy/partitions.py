@@ -161,6 +161,13 @@ class PartitionCopy:
                     raise
                 await self._skip_to(start)
 
+            self.compare_offsets()
+
+    def compare_offsets(self) -> None:
+        """Warn if the next record won't get its offset on the source."""
+        if self.position != self.target_end:
+            self._progress.notify_renumbered(self.where.topic)
+
     async def _copy(self, start: int, end: int) -> None:
         offsets: list[int] = []
         records: Unsent = []
@@ -234,6 +241,9 @@ class PartitionCopy:
         """Store records. After an error, the target is asked what it has, and only the rest is sent."""
         must_compare = self._may_get_late_batch and bool(offsets)
         first = self.target_end
+        if offsets and offsets[-1] != first + len(offsets) - 1:
+            self._progress.notify_renumbered(self.where.topic)
+
         await self._write_rest(offsets, records, codec)
         if must_compare:
             self._may_get_late_batch = False

@@ -62,6 +62,8 @@ class Transfer:
         self.topics: dict[str, TopicPair] = {}
         self.left_out = {journal.TOPIC}
         """The topics that --all skips."""
+        self.changed_ends: dict[TopicPartition, tuple[int, int]] = {}
+        """After `finish`: where the copied records end on the source and on the target, if that differs."""
         self._source = source
         self._target = target
         self._names = topics
@@ -143,7 +145,19 @@ class Transfer:
             elif ends[where] > copy.position:
                 self._progress.fail(f"an open transaction holds back the rest of {where}, from offset {copy.position}")
 
+        self._name_changed_ends()
         return not (self._progress.has_failed or self.groups.left_out)
+
+    def _name_changed_ends(self) -> None:
+        """Give the new end offsets, for programs that store their own."""
+        by_topic: dict[str, list[str]] = {}
+        for where, copy in sorted(self._copies.items()):
+            if copy.position != copy.target_end:
+                self.changed_ends[where] = copy.position, copy.target_end
+                by_topic.setdefault(where.topic, []).append(f"{where}: {copy.position} is now {copy.target_end}")
+
+        for topic, changes in by_topic.items():
+            self._progress.notify(f"the end offsets of {topic} differ on the target ({', '.join(changes)})")
 
     async def _name_missing(self) -> None:
         """Report records that the target's own retention or compaction has removed, or that were never copied."""
@@ -199,6 +213,9 @@ class Transfer:
         arrived = await self._target.offsets(copies, LATEST, READ_UNCOMMITTED)
         unsure = [copy for where, copy in copies.items() if arrived[where] != copy.target_end]
         await for_each(unsure, PartitionCopy.check_target)
+
+        for copy in copies.values():
+            copy.compare_offsets()
 
         ends = await self._source.offsets(copies, LATEST, READ_COMMITTED)
         ranges = {where: (copy.position, ends[where]) for where, copy in copies.items()}

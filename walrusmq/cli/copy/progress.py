@@ -16,6 +16,10 @@ from walrusmq.runtime.timing import clocks
 LINE_EVERY_S = 5.0
 MAX_NOTES = 10_000
 """How many distinct messages are remembered in order to suppress repeats. Further messages are still printed."""
+OWN_OFFSETS = (
+    "Groups are adjusted. A program that stores its own offsets, as Spark and Flink do in a checkpoint, would skip "
+    "records: let it finish on the source, and start it afresh at the target's end offsets"
+)
 
 
 class CopyProgress:
@@ -28,6 +32,7 @@ class CopyProgress:
         self.has_failed = False
         """Whether a difference between the target and the source has been reported."""
         self._left: dict[TopicPartition, tuple[int, int, Gaps]] = {}
+        self._renumbered: set[str] = set()
         self._total = self._done = 0
         self._began_s = self._told_s = clocks.steady_s()
         self._status = ""
@@ -70,6 +75,13 @@ class CopyProgress:
             self.say(line)
             if len(self.notes) < MAX_NOTES:
                 self.notes[line] = None
+
+    def notify_renumbered(self, topic: str) -> None:
+        """Warn that a topic's offsets differ on the target. That doesn't change the exit code."""
+        if topic not in self._renumbered:
+            self._renumbered.add(topic)
+            self.notify(f"{topic} gets other offsets on the target than it has on the source")
+            self.notify(OWN_OFFSETS)
 
     def fail(self, line: str) -> None:
         """Report a difference that this run can't fix. The copy continues, but exits with an error."""
