@@ -252,6 +252,58 @@ def test_a_pattern_that_may_move_the_time_gets_one_warning(kind, pattern, cell, 
     assert [note.startswith("Warning: ") and remedy in note for note in notes] == [True] * bool(remedy)
 
 
+@pytest.mark.parametrize(
+    ("pattern", "cell", "remedy"),
+    [
+        ("%m/%d/%Y", "25/04/2026", "%d/%m/%Y"),
+        ("%d%m%Y", "04252026", "%m%d%Y"),
+        ("%Y-%d-%m", "2026-04-25", "%Y-%m-%d"),
+        ("%d.%m.%Y %H:%M", "04.25.2026 00:00", "'%m.%d.%Y %H:%M'"),
+    ],
+)
+def test_a_date_that_only_fits_the_other_way_round_is_refused(pattern, cell, remedy):
+    with pytest.raises(ValueError, match=f"day and month exchanged.* use --date-format {remedy}$"):
+        cell_for({"type": "string", "format": "date"}, cell, [pattern])
+    with pytest.raises(ValueError, match="day and month exchanged"):
+        cells_of(FieldKind.DATE, pattern).read({"a": cell})
+
+
+def test_a_date_that_fits_no_order_or_another_option_isnt_refused():
+    date = {"type": "string", "format": "date"}
+    assert cell_for(date, "31/31/2026", ["%m/%d/%Y"]) == "31/31/2026"
+    assert cell_for(date, "2026-04-25", ["%m/%d/%Y"]) == "2026-04-25"
+    assert cell_for(date, "25/04/2026", ["%m/%d/%Y", "%d/%m/%Y"]) == "2026-04-25"
+    assert cells_of(FieldKind.DATE, "%d%m%y", "raw").read({"a": "123199"}) == {"a": 123199}
+
+
+@pytest.mark.parametrize(
+    ("pattern", "cell", "problem"),
+    [
+        ("%H:%M %p", "01:30 PM", "01:30, not 13:30: use --date-format '%I:%M %p'"),
+        ("%H:%M %p", "12:30 am", "12:30, not 00:30"),
+        ("%p %H:%M", "PM 1:30", "01:30, not 13:30"),
+        ("%I:%M PM", "01:30 PM", "01:30, not 13:30: use --date-format '%I:%M %p'"),
+        ("%H:%Mpm", "01:30pm", "01:30, not 13:30: use --date-format %I:%M%p"),
+    ],
+)
+def test_an_hour_that_contradicts_its_am_or_pm_is_refused(pattern, cell, problem):
+    with pytest.raises(ValueError, match=f"would be read as {problem}"):
+        cells_of(FieldKind.TIME, pattern).read({"a": cell})
+
+
+@pytest.mark.parametrize(
+    ("pattern", "cell"),
+    [
+        ("%H:%M %p", "09:15 AM"),
+        ("%H:%M %p", "12:30 PM"),
+        ("%H:%M %p", "00:30 AM"),
+        ("%H:%M am Abend", "12:30 am Abend"),
+    ],
+)
+def test_an_hour_that_is_read_right_passes(pattern, cell):
+    assert cells_of(FieldKind.TIME, pattern).read({"a": cell}) == {"a": f"{cell[:5]}:00"}
+
+
 KAFKACTL = {"Partition": 0, "Offset": 0, "Key": "k", "Value": "tea", "Timestamp": "2026-01-31T12:00:00Z"}
 KCAT = {"topic": "t", "partition": 0, "offset": 0, "key": "k", "payload": "tea"}
 KAF = KCAT | {"timestamp": "2026-01-31T12:00:00Z", "headers": []}

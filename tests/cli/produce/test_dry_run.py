@@ -1,9 +1,13 @@
 """``produce --dry-run`` shows what would be sent, and needs no broker."""
 
 import json
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.processes.broker_process import free_port
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.cli import main
 
@@ -42,6 +46,31 @@ def test_an_error_in_the_last_line_fails_the_run_and_a_warning_doesnt(dry_run):
     assert "--header-line 0" in notes
 
 
+@pytest.mark.parametrize(("options", "status"), [([], 0), (["--fail-on-warning"], 1)])
+def test_the_json_lists_the_warnings_and_no_other_notices(dry_run, options, status):
+    code, (line,), notes = dry_run("--columns", "a,b", "--json", *options, table="Ann,gold\n,\nBo,tin\n")
+
+    (finding,) = json.loads(line)["warnings"]
+    assert finding.startswith("--columns assumes that line 1")
+    assert "only empty cells" in notes
+    assert code == status
+
+
+@pytest.mark.medium
+def test_the_rows_of_a_slow_pipe_are_shown_as_they_come():
+    command = [sys.executable, "-m", "walrusmq", "produce", "t", "-n", "--format", "csv", "--delimiter", ","]
+    command += ["--header-line", "1", "--bootstrap", f"127.0.0.1:{free_port()}"]
+
+    with ThreadPoolExecutor() as pool, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as run:
+        try:
+            run.stdin.write(b"id,item\n1,tea\n")
+            run.stdin.flush()
+            assert pool.submit(run.stdout.readline).result(PROCESS_PATIENCE_S).startswith(b"line 2: ")
+        finally:
+            run.stdin.close()
+            run.wait(PROCESS_PATIENCE_S)
+
+
 def test_values_are_shortened_and_escaped_but_whole_in_json(dry_run):
     _, lines, _ = dry_run("\x1b[2J", "x" * 2000, "")
     assert "\x1b" not in lines[0]
@@ -51,4 +80,4 @@ def test_values_are_shortened_and_escaped_but_whole_in_json(dry_run):
 
     _, (line,), _ = dry_run("x" * 2000, "--json")
     first = [{"key": None, "value": "x" * 2000}]
-    assert json.loads(line) == {"topic": "t", "records": 1, "dry_run": True, "first_records": first}
+    assert json.loads(line) == {"topic": "t", "records": 1, "dry_run": True, "first_records": first, "warnings": []}

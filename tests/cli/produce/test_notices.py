@@ -1,11 +1,16 @@
-"""``produce`` warns once, before it sends anything, and asks only a person."""
+"""``produce`` warns once, before it sends anything, and asks only a person. A script can make that a refusal."""
 
+import json
 import os
 import subprocess
 import sys
+import time
 
 import pytest
 from support.waiting import PROCESS_PATIENCE_S
+
+from walrusmq.cli import main
+from walrusmq.cli.produce import record_input
 
 pty = pytest.importorskip("pty")
 pytestmark = pytest.mark.medium
@@ -37,3 +42,55 @@ def test_a_warning_comes_first_and_a_no_sends_nothing(broker, tmp_path, answer, 
     assert ("anyway?" in said) == bool(answer)
     assert (done.returncode == 0) == ("sent 1 record" in said) == is_sent
     assert len(broker.records(topic)) == is_sent
+
+
+def dump_of(count, **last):
+    """Several steps of records that get no warning, and one more."""
+    fine = {"partition": 0, "timestamp": int(time.time() * 1000), "value": "tea"}
+    return "".join(json.dumps(fields) + "\n" for fields in [*[fine] * count, fine | last])
+
+
+@pytest.mark.parametrize(
+    ("last", "finding"),
+    [({"timestamp": 1}, "a record is "), ({"key": "d", "partition": 7}, "the records would keep their partitions")],
+)
+def test_a_warning_that_needs_the_topic_refuses_before_the_first_record(broker, tmp_path, capsys, last, finding):
+    topic = f"refusing-{len(last)}"
+    broker.create_topic(topic, partitions=50)
+    (tmp_path / "dump").write_text(dump_of(600, **last))
+    words = ["produce", topic, "--json", "-i", str(tmp_path / "dump"), "-b", broker.bootstrap_servers]
+
+    assert main([*words, "--fail-on-warning"]) == 1
+    said = capsys.readouterr().err
+    assert said.count("Warning: ") == said.count(f"Warning: {finding}") == said.count("Nothing was sent.") == 1
+    assert not broker.records(topic)
+
+    assert main([*words, "--fail-on-warning", "--content-only"]) == 0
+    assert len(broker.records(topic)) == 601
+
+
+def test_a_warning_late_in_a_slow_pipe_refuses_all_of_it(broker):
+    broker.create_topic("slow")
+    command = [sys.executable, "-m", "walrusmq", "produce", "slow", "--json", "--fail-on-warning"]
+    command += ["--bootstrap", broker.bootstrap_servers]
+    *start, last = dump_of(3, timestamp=1).splitlines(keepends=True)
+
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
+        run.stdin.writelines(start)
+        run.stdin.flush()
+        assert "nothing is sent until the input has ended" in run.stderr.readline()
+        _, said = run.communicate(last, PROCESS_PATIENCE_S)
+
+    assert (run.returncode, "Warning: a record is" in said) == (1, True)
+    assert not broker.records("slow")
+
+
+def test_a_pipe_that_is_too_long_to_check_is_refused(broker, capsys, monkeypatch):
+    monkeypatch.setattr(record_input, "MAX_COPIED_BYTES", 10)
+    reading, writing = os.pipe()
+    os.write(writing, b"a:tea\n" * 9)
+
+    with open(reading) as pipe, open(writing, "wb"):
+        monkeypatch.setattr(sys, "stdin", pipe)
+        assert main(["produce", "long", "-K", ":", "--fail-on-warning", "-b", broker.bootstrap_servers]) == 1
+    assert "save it, and use --input. Nothing was sent." in capsys.readouterr().err

@@ -19,10 +19,10 @@ from walrusmq.cli.parsing.paths import ExpandedFile
 from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import Deliveries, sending
 from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
-from walrusmq.cli.produce.notices import Notices
+from walrusmq.cli.produce.notices import Note, Notices, warning
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, RecordReader, format_of
-from walrusmq.cli.produce.record_input import MAX_AHEAD_S, PAUSE_S, Input
+from walrusmq.cli.produce.record_input import Input
 from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.topic_fit import RetentionWatch, TopicFit
@@ -50,7 +50,13 @@ and a command that you have typed asks whether to go on. Without an answer, it g
 --header-line 1 to confirm that it has one.
 
 --dry-run shows how the input is read: its first five records, and their number. It contacts the cluster only to fetch
-a --schema, so it doesn't check the topic's own limits.
+a --schema, so it doesn't check the topic's own limits, retention and partitions. With --json, it lists the warnings.
+
+--fail-on-warning exits with 1 at any warning, and sends nothing. So it reads a pipe to its end first, into a temporary
+file of up to 2 GiB. Plain lines can't get a warning, and are sent as they come.
+
+A value that is certain to be stored wrong is always refused: a date that fits --date-format only with its day and month
+exchanged, or 01:30 PM that the pattern would read as 01:30.
 
 With --format, --json only prints JSON, and the input isn't read as a dump.
 """
@@ -113,6 +119,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
 @rare_option("--encoding", callback=_encoding, metavar="NAME", help="The input's encoding, such as cp1252.")
 @csv_options
 @click.option("-n", "--dry-run", is_flag=True, help="Check the input, show its first records, and send nothing.")
+@click.option("--fail-on-warning", is_flag=True, help="For scripts: after a warning, send nothing and exit with 1.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option(
     "--json",
@@ -150,6 +157,7 @@ async def produce(
     encoding: str | None,
     file: BinaryIO | None,
     dry_run: bool,
+    fail_on_warning: bool,
     tombstone: bool,
     as_json: bool,
     content_only: bool,
@@ -208,7 +216,9 @@ async def produce(
     if repartition and partition is not None:
         tell("--repartition has no effect beside --partition.", err=True)
 
-    warn_of_named_files(values, file, as_json=as_json)
+    notices = Notices(fails_on_warning=fail_on_warning)
+    warn_of_named_files(values, file, notices.show, as_json=as_json)
+
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
@@ -232,18 +242,20 @@ async def produce(
 
     defaults = InputRecord(None if key is None else os.fsencode(key), None, headers, partition)
     if dry_run:
-        await _try_out(unencoded, records, syntax, defaults, as_json=as_json)
+        await _try_out(unencoded, records, syntax, defaults, notices, as_json=as_json)
         return
 
+    notices.refuse_if_warned()
     async with Admin(bootstrap) as admin, sending(producer, topic, "value" if given else "line") as deliveries:
-        target = Target(admin, topic, defaults, keeps_partitions=not repartition)
+        target = Target(admin, topic, defaults, notices.show, keeps_partitions=not repartition)
         for number, sent in enumerate(given, 1):
             await target.prepare(0)
             await deliveries.send_step(target.placed(Step.of([(number, *sent)])))
         if not given:
             try:
-                fit = TopicFit(compression, defaults.key)
-                await _send_input(records, syntax, target, deliveries, fit, may_ask=not as_json)
+                load = Load(syntax, target, TopicFit(compression, defaults.key), notices)
+                source = await load.check(records, may_ask=not as_json)
+                await load.send(source, deliveries)
             finally:
                 target.warn()
 
@@ -291,11 +303,17 @@ def _open_input(file: BinaryIO | None) -> Input:
 
 
 async def _try_out(
-    given: list[InputRecord], file: BinaryIO | None, syntax: Syntax, defaults: InputRecord, *, as_json: bool
+    given: list[InputRecord],
+    file: BinaryIO | None,
+    syntax: Syntax,
+    defaults: InputRecord,
+    notices: Notices,
+    *,
+    as_json: bool,
 ) -> None:
     from walrusmq.cli.produce.dry_run import DryRun
 
-    run = DryRun(syntax.topic, defaults, as_json=as_json)
+    run = DryRun(syntax.topic, defaults, notices, as_json=as_json)
     for number, sent in enumerate(given, 1):
         run.add(f"record {number}", sent)
     if not given:
@@ -303,57 +321,85 @@ async def _try_out(
     run.finish()
 
 
-async def _send_input(
-    file: BinaryIO | None, syntax: Syntax, target: Target, deliveries: Deliveries, fit: TopicFit, *, may_ask: bool
-) -> None:
-    source = _open_input(file)
-    is_typed = (file or sys.stdin).isatty()
-    is_plain = not (file or syntax.as_json or syntax.separator or syntax.encode or syntax.format != "lines")
-    notices = Notices()
+class Load:
+    """Sends the records of a file or a pipe, in two passes."""
 
-    needed = 0
-    if not is_plain or syntax.encoding or source.is_gzip_file():
-        needed = await source.check(syntax, fit, notices.show_if_warning)
-    if may_ask:
-        notices.confirm()
+    def __init__(self, syntax: Syntax, target: Target, fit: TopicFit, notices: Notices) -> None:
+        self._syntax = syntax
+        self._target = target
+        self._fit = fit
+        self._notices = notices
+        self._retention = RetentionWatch(target.admin, syntax.topic, notices.show)
+        self._needed = 0
+        """How many partitions the records name, as far as is known."""
 
-    reader = RecordReader(syntax, notices.show)
-    loop = asyncio.get_running_loop()
-    held_until_s = loop.time() + MAX_AHEAD_S
-    retention = RetentionWatch(target.admin, syntax.topic)
-    records = 0
-    while True:
-        chunk = await source.read(PAUSE_S)
-        deliveries.check()
-        if chunk is None and loop.time() < held_until_s:
-            continue
+    async def check(self, file: BinaryIO | None, *, may_ask: bool) -> Input:
+        """Open the input, and check as much as can be read ahead. Raises BadInput, Failed or Abort."""
+        syntax, notices = self._syntax, self._notices
+        source = _open_input(file)
 
-        progress = source.progress()
-        for step in reader.release() if chunk is None else reader.steps(chunk):
-            if not records or step.count_partitions() > needed:
+        is_plain = not (file or syntax.as_json or syntax.separator or syntax.encode or syntax.format != "lines")
+        if is_plain and not syntax.encoding and not source.is_gzip_file():
+            return source
+
+        if notices.fails_on_warning and not source.is_file:
+            import tempfile
+
+            copy = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115
+            source = await source.copy_to(copy, notices.show)
+
+        self._needed = await source.check(syntax, self._measure, notices.show_if_warning)
+        notices.refuse_if_warned()
+        if may_ask:
+            notices.confirm()
+        return source
+
+    def _measure(self, unit: str, step: Step) -> None:
+        self._fit.measure(unit, step)
+        if self._notices.fails_on_warning:
+            self._retention.foresee(step)
+            self._target.foresee(step)
+
+    async def send(self, source: Input, deliveries: Deliveries) -> None:
+        """Raises BadInput, Failed or a ClientError."""
+        reader = RecordReader(self._syntax, self._notices.show)
+        records = 0
+        async for steps in source.parse(reader):
+            deliveries.check()
+
+            progress = source.progress()
+            for step in steps:
                 deliveries.unit = reader.unit
-                needed = max(needed, step.count_partitions())
-                await target.prepare(needed)
-                if not records:
-                    await fit.check(target.admin, syntax.topic)
+                await self._prepare(step, is_first=not records)
+                await deliveries.send_step(self._target.placed(step))
 
-            await retention.check(step)
-            await deliveries.send_step(target.placed(step))
+                records += len(step.numbers)
+                if not source.is_typed:
+                    BAR.show(f"sending: {counted(records, 'record')}", *progress)
+                await asyncio.sleep(0)
 
-            records += len(step.numbers)
-            if not is_typed:
-                BAR.show(f"sending: {counted(records, 'record')}", *progress)
-            await asyncio.sleep(0)
+    async def _prepare(self, step: Step, *, is_first: bool) -> None:
+        """Make the topic ready for some records, and compare them with its settings."""
+        target = self._target
+        if is_first or step.count_partitions() > self._needed:
+            self._needed = max(self._needed, step.count_partitions())
+            await target.prepare(self._needed)
 
-        if chunk == b"":
-            return
+        if is_first:
+            await self._fit.check(target.admin, self._syntax.topic)
+        if is_first and self._notices.fails_on_warning:
+            target.check_keys("would keep")
+
+        await self._retention.check(step)
+        self._notices.refuse_if_warned()
 
 
 class Target:
     """The topic that gets the records. ``defaults`` has the key, headers and partition that the options gave."""
 
-    def __init__(self, admin: Admin, topic: str, defaults: InputRecord, *, keeps_partitions: bool) -> None:
+    def __init__(self, admin: Admin, topic: str, defaults: InputRecord, note: Note, *, keeps_partitions: bool) -> None:
         self.admin = admin
+        self._note = note
         self._topic = topic
         self._defaults = defaults
         self._keeps_partitions = keeps_partitions and defaults.partition is None
@@ -402,6 +448,16 @@ class Target:
                 err=True,
             )
 
+    def foresee(self, step: Step) -> None:
+        """Note records that come later, so that `check_keys` covers them."""
+        if not self._keeps_partitions or self._kept_places.is_full:
+            return
+
+        for own, partition in zip(step.keys, step.partitions, strict=True):
+            key = self._defaults.key if own is None else own
+            if key is not None and partition is not None:
+                self._kept_places.add(key, partition)
+
     def placed(self, step: Step) -> Step:
         """Apply the options to some records.
 
@@ -441,12 +497,18 @@ class Target:
         if self._has_own_headers:
             tell("--header had no effect on the records that have headers of their own.", err=True)
 
-        if not self._kept_places.fit(self._partitions):
-            tell(
-                f"Warning: the records kept their partitions, but among the {self._partitions} of {self._topic}, "
-                "producers put some of their keys elsewhere. To keep each key in one partition, load them into an "
-                "empty topic with --repartition, or into one with as many partitions as their source.",
-                err=True,
+        self.check_keys("kept")
+
+    def check_keys(self, verb: str) -> None:
+        """Warn once of keys that producers would put elsewhere. ``verb`` is "kept" or "would keep"."""
+        places, self._kept_places = self._kept_places, KeyPlaces()
+        if self._partitions and not self._places_all_by_key and not places.fit(self._partitions):
+            self._note(
+                warning(
+                    f"the records {verb} their partitions, but among the {self._partitions} of {self._topic}, "
+                    "producers put some of their keys elsewhere. To keep each key in one partition, load them into an "
+                    "empty topic with --repartition, or into one with as many partitions as their source"
+                )
             )
 
     async def _count_partitions(self) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo
@@ -58,6 +59,12 @@ _ISO_START = re.compile(r"[0-9]{4}-?[0-9W]{2,3}-?[0-9]{1,2}(?:\Z|[ T])")
 _FRACTION_WITHOUT_SECONDS = re.compile(r"[ T][0-9]{2}(?::?[0-9]{2})?[.,]")
 _SHORT_HOUR = re.compile(r"(?<![^ T])(?=[0-9]:)")
 _RFC_3339 = re.compile(r"[0-9-]{10}T[0-9:]{8}(?:\.[0-9]{1,9})?(?:Z|[-+][0-9]{2}:[0-9]{2})")
+
+_LITERAL_PM = re.compile(r"(?<![A-Za-z%])[Pp][Mm](?![A-Za-z])|(?<=%[HIMS])[Pp][Mm](?![A-Za-z])")
+
+
+class Misread(ValueError):
+    """A cell proves that a date format stores wrong values."""
 
 
 class CellReader:
@@ -120,7 +127,7 @@ class CellReader:
                     typed[name] = self._value(text, form)
                 except ValueError as error:
                     problem = f"{shown(text)} in the column {shown(name)} {error}"
-                    if not form.text_kinds:
+                    if not form.text_kinds or isinstance(error, Misread):
                         raise ValueError(problem) from None
 
                     self._warn_once(f"text in {name}", f"{problem}. Such cells are sent as they are")
@@ -242,6 +249,7 @@ class CellReader:
                 self._used_formats.add(pattern)
 
         if not fitting:
+            _refuse_swapped_day(text, self._date_formats, form)
             _refuse_missing_digits(text, self._date_formats)
 
         patterns = list(fitting.values())
@@ -254,6 +262,7 @@ class CellReader:
             raise ValueError(f"fits both {shown(patterns[0])} and {shown(patterns[1])}: give only one as --date-format")
 
         if patterns and patterns[0] not in (RAW, EXCEL):
+            _refuse_wrong_hour(text, patterns[0])
             for loss in _find_lost_parts(patterns[0], needs_date=FieldKind.TIME not in form.kinds):
                 self._warn_once(loss, loss)
         return next((moment for moment, pattern in fitting.items() if pattern in patterns), None)
@@ -340,6 +349,56 @@ def _refuse_missing_digits(text: str, patterns: Sequence[str]) -> None:
         except ValueError:
             continue
         raise ValueError(f"has too few digits for {pattern}: write each part with its leading zero")
+
+
+def _refuse_swapped_day(text: str, patterns: Sequence[str], form: FieldForm) -> None:
+    """If a cell fits only with its day and month exchanged, the cells that do fit are misread."""
+    if form.kinds & MOMENTS == FieldKind.TIME:
+        return
+    if (whole := _WHOLE.fullmatch(text)) and (RAW in patterns or _is_plainly_raw(whole[1], form)):
+        return
+
+    for pattern in patterns:
+        swapped = _with_day_and_month_exchanged(pattern)
+        if swapped != pattern and _try_format(text, swapped) is not None:
+            raise Misread(
+                f"fits --date-format {pattern} only with its day and month exchanged, "
+                f"so other cells would get wrong dates: use --date-format {shlex.quote(swapped)}"
+            )
+
+
+def _refuse_wrong_hour(text: str, pattern: str) -> None:
+    """Refuse a cell whose AM or PM contradicts the hour that a fitting pattern reads."""
+    mended = _with_twelve_hours(pattern)
+    if mended == pattern or (meant := _try_format(text, mended)) is None:
+        return
+
+    read = _in_format(text, pattern)
+    if read.hour != meant.hour:
+        raise Misread(f"would be read as {read:%H:%M}, not {meant:%H:%M}: use --date-format {shlex.quote(mended)}")
+
+
+@cache
+def _with_day_and_month_exchanged(pattern: str) -> str:
+    return _with_directives(pattern, {"%d": "%m", "%m": "%d"}) if letters_of(pattern) >= {"d", "m"} else pattern
+
+
+@cache
+def _with_twelve_hours(pattern: str) -> str:
+    """The pattern that heeds AM and PM. It is the same if its cells have neither."""
+    marked = pattern if "p" in letters_of(pattern) else _LITERAL_PM.sub("%p", pattern, count=1)
+    return _with_directives(marked, {"%H": "%I"}) if "p" in letters_of(marked) else pattern
+
+
+def _with_directives(pattern: str, replacements: Mapping[str, str]) -> str:
+    return re.sub("%.", lambda found: replacements.get(found[0], found[0]), pattern)
+
+
+def _try_format(text: str, pattern: str) -> datetime | None:
+    try:
+        return _in_format(text, pattern)
+    except (ValueError, re.error):  # a pattern can't have a directive twice
+        return None
 
 
 def _is_plainly_raw(digits: str, form: FieldForm) -> bool:

@@ -9,7 +9,8 @@ from typing import Any
 from walrusmq.cli.consume.record_lines import json_line
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.output.terminal import show_line
-from walrusmq.cli.parsing.commands import Failed, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, aimed, show_result
+from walrusmq.cli.produce.notices import Notices
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.record_input import Input
@@ -24,9 +25,10 @@ SHOWN_BYTES = 500
 class DryRun:
     """Takes the place of the topic. ``defaults`` has the key, headers and partition that the options gave."""
 
-    def __init__(self, topic: str, defaults: InputRecord, *, as_json: bool) -> None:
+    def __init__(self, topic: str, defaults: InputRecord, notices: Notices, *, as_json: bool) -> None:
         self._topic = topic
         self._defaults = defaults
+        self._notices = notices
         self._as_json = as_json
         self._count = 0
         self._first: list[InputRecord] = []
@@ -52,28 +54,37 @@ class DryRun:
             syntax.encode(value)
             return value
 
-        reader = RecordReader(syntax._replace(encode=syntax.encode and check), lambda text: tell(text, err=True))
-        chunk = None
+        reader = RecordReader(syntax._replace(encode=syntax.encode and check), self._notices.show)
         try:
-            while chunk != b"":
-                chunk = await source.read() or b""
-                for step in reader.steps(chunk):
+            async for steps in source.parse(reader):
+                for step in steps:
                     if self._count < SHOWN_RECORDS:
                         for number, sent in step.records():
                             self.add(f"{reader.unit} {number}", sent)
                     else:
                         self._count += len(step.numbers)
 
-                    BAR.show(f"checking: {self._count:,} records", *source.progress())
+                    if not source.is_typed:
+                        BAR.show(f"checking: {self._count:,} records", *source.progress())
                     await asyncio.sleep(0)
         except BadInput as error:
             raise Failed(str(error)) from None
 
     def finish(self) -> None:
-        """Print the count."""
-        first = [*map(_content_of, self._first)]
-        result = {"topic": self._topic, "records": self._count, "dry_run": True, "first_records": first}
-        show_result(self._as_json, result, f"would send {counted(self._count, 'record')} to {self._topic}")
+        """Print the count. Raises Failed if a warning is a refusal, but prints the JSON first."""
+        if self._as_json:
+            result = {
+                "topic": self._topic,
+                "records": self._count,
+                "dry_run": True,
+                "first_records": [*map(_content_of, self._first)],
+                "warnings": [aimed(notice.finding) for notice in self._notices.warnings],
+            }
+            show_result(True, result, "")
+
+        self._notices.refuse_if_warned()
+        if not self._as_json:
+            show_result(False, None, f"would send {counted(self._count, 'record')} to {self._topic}")
 
 
 def _describe(sent: InputRecord) -> str:

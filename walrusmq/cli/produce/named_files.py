@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 import click
 
-from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.produce.notices import Note, warning
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader, format_of
 from walrusmq.cli.produce.record_input import Input
@@ -25,16 +25,17 @@ def open_named_dump(values: Sequence[str], file: BinaryIO | None) -> BinaryIO | 
     return file if first is not None and None not in (first.partition, first.timestamp_ms) else None
 
 
-def warn_of_named_files(values: Sequence[str], file: BinaryIO | None, *, as_json: bool) -> None:
+def warn_of_named_files(values: Sequence[str], file: BinaryIO | None, note: Note, *, as_json: bool) -> None:
     """Warn once if the user probably means the records in a file."""
     if "-" in values:
-        tell("warning: - is sent as a value. To read standard input, leave it out.", err=True)
+        note(warning("- is sent as a value. To read standard input, leave it out", label="warning"))
     elif name := next(filter(os.path.isfile, values), None):
-        tell(f"warning: the name {name} is sent, not the file. --input sends its records, --file all of it.", err=True)
+        remedy = "--input sends its records, --file all of it"
+        note(warning(f"the name {name} is sent, not the file. {remedy}", label="warning"))
     elif file is not None:
         has_records = format_of(str(file.name)) in ("csv", "jsonl") or (as_json and _first_record(file) is not None)
         if has_records:
-            tell(f"warning: {file.name} is sent as one record. --input sends the records in it.", err=True)
+            note(warning(f"{file.name} is sent as one record. --input sends the records in it", label="warning"))
 
 
 def _first_record(file: BinaryIO) -> InputRecord | None:

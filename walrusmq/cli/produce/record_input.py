@@ -7,14 +7,16 @@ import os
 import select
 import stat
 from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import BinaryIO
 
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.processes.streams import thread_reader
 from walrusmq.cli.produce.gzip_input import GZIP
 from walrusmq.cli.produce.notices import Note
-from walrusmq.cli.produce.record_formats import RecordReader
+from walrusmq.cli.produce.record_formats import BadInput, RecordReader
+from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.syntax import Syntax
-from walrusmq.cli.produce.topic_fit import TopicFit
 
 CHUNK_BYTES = 256 << 10
 MAX_AHEAD_BYTES = 32 << 20
@@ -23,6 +25,8 @@ MAX_AHEAD_S = 2.0
 """The longest time that a pipe's input is buffered for validation, since its writer may never stop."""
 PAUSE_S = 0.25
 """If a pipe is idle for this long, it is probably a live stream, so the buffered input is sent."""
+MAX_COPIED_BYTES = 2 << 30
+"""How much of a pipe is copied to a temporary file, to be checked to its end. An endless one would fill the disk."""
 
 
 class Input:
@@ -32,6 +36,7 @@ class Input:
         self._descriptor = descriptor
         self._ahead: deque[bytes] = deque()
         self.is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
+        self.is_typed = os.isatty(descriptor)
         self._thread = None if self.is_file else thread_reader(descriptor, CHUNK_BYTES)
 
     async def read(self, timeout_s: float | None = None) -> bytes | None:
@@ -40,6 +45,18 @@ class Input:
         if self._ahead:
             return self._ahead.popleft()
         return await self._read(timeout_s)
+
+    async def parse(self, reader: RecordReader) -> AsyncIterator[Iterator[Step]]:
+        """Yield the steps of each chunk. While a pipe pauses, yield those that needn't be held back, perhaps none."""
+        loop = asyncio.get_running_loop()
+        held_until_s = loop.time() + MAX_AHEAD_S
+        chunk = None
+        while chunk != b"":
+            chunk = await self.read(PAUSE_S)
+            if chunk is not None:
+                yield reader.steps(chunk)
+            else:
+                yield reader.release() if loop.time() >= held_until_s else iter(())
 
     def progress(self) -> tuple[int, int | None]:
         """How many bytes are read, and of how many. A pipe has neither."""
@@ -59,10 +76,30 @@ class Input:
     def is_gzip_file(self) -> bool:
         return self.peek().startswith(GZIP)
 
-    async def check(self, syntax: Syntax, fit: TopicFit | None = None, note: Note = lambda _: None) -> int:
+    async def copy_to(self, file: BinaryIO, note: Note) -> Input:
+        """Read a pipe to its end, and return the copy, all of which can be checked. Raises BadInput and OSError."""
+        loop = asyncio.get_running_loop()
+        note_at: float | None = loop.time() + MAX_AHEAD_S
+        while (chunk := await self.read(PAUSE_S)) != b"":
+            file.write(chunk or b"")
+            if file.tell() > MAX_COPIED_BYTES:
+                limit = f"{MAX_COPIED_BYTES >> 20:,} MiB"
+                raise BadInput(f"--fail-on-warning checks at most {limit} of a pipe: save it, and use --input")
+
+            if note_at is not None and loop.time() >= note_at:
+                note_at = None
+                note("With --fail-on-warning, nothing is sent until the input has ended.")
+
+        file.flush()
+        os.lseek(file.fileno(), 0, os.SEEK_SET)
+        return Input(file.fileno())
+
+    async def check(
+        self, syntax: Syntax, measure: Callable[[str, Step], None] = lambda *_: None, note: Note = lambda _: None
+    ) -> int:
         """Check all of a file, or the start of a pipe, and leave it to be read again. Raises BadInput.
 
-        ``fit`` measures each record. Returns the number of partitions that the checked records need.
+        ``measure`` gets each step, with its unit. Returns the number of partitions that the checked records need.
         """
         reader = RecordReader(syntax, note)
         partitions = 0
@@ -72,8 +109,7 @@ class Input:
             nonlocal partitions, records
             progress = self.progress()
             for step in reader.steps(chunk):
-                if fit is not None:
-                    fit.measure(reader.unit, step)
+                measure(reader.unit, step)
                 partitions = max(partitions, step.count_partitions())
 
                 records += len(step.numbers)
@@ -88,7 +124,7 @@ class Input:
             os.lseek(self._descriptor, start, os.SEEK_SET)
             return partitions
 
-        if not os.isatty(self._descriptor):
+        if not self.is_typed:
             await self._read_ahead()
         for chunk in self._ahead:
             await check_chunk(chunk)

@@ -7,8 +7,8 @@ import math
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.moments import duration_text
+from walrusmq.cli.produce.notices import Note, warning
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
 from walrusmq.cli.produce.record_steps import Step
@@ -104,15 +104,24 @@ def _longest(column: Iterable[bytes | None]) -> int:
 class RetentionWatch:
     """Warns once if records keep timestamps that the topic's retention is about to pass."""
 
-    def __init__(self, admin: Admin, topic: str) -> None:
+    def __init__(self, admin: Admin, topic: str, note: Note) -> None:
         self._safe_from_ms = math.inf
         """A record from this time on needs no comparison."""
         self._admin = admin
         self._topic = topic
+        self._note = note
+        self._oldest_ms: int | None = None
+        """Of the records that are still to come."""
+
+    def foresee(self, step: Step) -> None:
+        """Note records that come later, so that the first `check` covers them."""
+        known_ms = (each for each in (self._oldest_ms, *step.timestamps_ms) if each is not None)
+        self._oldest_ms = min(known_ms, default=None)
 
     async def check(self, step: Step) -> None:
         """Compare some records with the topic's retention."""
-        for timestamp_ms in dict.fromkeys(step.timestamps_ms):
+        foreseen_ms, self._oldest_ms = self._oldest_ms, None
+        for timestamp_ms in dict.fromkeys((*step.timestamps_ms, foreseen_ms)):
             if timestamp_ms is not None and timestamp_ms < self._safe_from_ms:
                 await self._compare(timestamp_ms)
 
@@ -133,10 +142,11 @@ class RetentionWatch:
         age = duration_text((now_ms - timestamp_ms) / 1000)
         fate = f"is {duration_text(retention_ms / 1000)}, so it will" if configs else "can't be read, and it may"
         keep = command("topics alter", self._topic, "--config", f"{RETENTION_MS}=-1")
-        tell(
-            f"Warning: a record is {age} old. The retention of {self._topic} {fate} soon delete such records. "
-            f"To keep them, run {keep} at once. --content-only sends records with new timestamps.",
-            err=True,
+        self._note(
+            warning(
+                f"a record is {age} old. The retention of {self._topic} {fate} soon delete such records. "
+                f"To keep them, run {keep} at once. --content-only sends records with new timestamps"
+            )
         )
 
 

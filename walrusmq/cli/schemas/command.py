@@ -50,15 +50,14 @@ def _options(function: Command) -> Command:
 
     @functools.wraps(function)
     async def with_remedy(**arguments: Any) -> Any:
-        from walrusmq.client.registry.http import UNTRUSTED
-        from walrusmq.client.registry.registry import RegistryUnavailable
+        from walrusmq.client.registry.http import RegistryUnavailable, RegistryUntrusted
 
         try:
             return await function(**arguments)
         except RegistryUnavailable as error:
             if named_url() is None:
                 raise Failed(f"{error}. To use another, add --schema-registry URL") from None
-            if UNTRUSTED in str(error):
+            if isinstance(error, RegistryUntrusted):
                 raise Failed(f"{error}. Name its CA with --registry-tls-ca FILE") from None
             raise
 

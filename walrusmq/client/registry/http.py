@@ -28,7 +28,6 @@ MAX_MESSAGE_CHARACTERS = 4_000
 """How much of a registry's own message an error repeats."""
 CONNECT_TIMEOUT_S = 4.0
 """How long a silent IP address may hold up the next one of the same name."""
-UNTRUSTED = "its certificate isn't trusted"
 UNAUTHORIZED = 401
 NOT_FOUND = 404
 SERVER_ERROR = 500
@@ -54,6 +53,10 @@ class RegistryUnavailable(RegistryError):
     """None of the registry's URLs gave a usable response. A write may still have taken effect."""
 
     is_retriable = True
+
+
+class RegistryUntrusted(RegistryUnavailable):
+    """The certificate of at least one of those URLs isn't trusted."""
 
 
 class Endpoint(NamedTuple):
@@ -117,15 +120,18 @@ class RegistryHttp:
         content = None if body is None else json.dumps(body).encode()
 
         problems = []
+        failure = RegistryUnavailable
         for endpoint in sorted(self._logins, key=lambda endpoint: endpoint != self._preferred):
             try:
                 answer = self._ask_any_address(endpoint, Request(method, path, content))
             except (OSError, HTTPException, RegistryUnavailable) as error:
                 problems.append(f"{endpoint}: {_why(error)}")
+                if isinstance(error, ssl.SSLCertVerificationError):
+                    failure = RegistryUntrusted
             else:
                 self._preferred = endpoint
                 return answer
-        raise RegistryUnavailable(f"the schema registry is unavailable: {'; '.join(problems)}")
+        raise failure(f"the schema registry is unavailable: {'; '.join(problems)}")
 
     def _ask_any_address(self, endpoint: Endpoint, request: Request) -> Any:
         """Try each IP address of a URL's host. Those that have failed come last."""
@@ -252,7 +258,7 @@ def _why(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return "it didn't answer in time"
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"{UNTRUSTED} ({error.verify_message})"
+        return f"its certificate isn't trusted ({error.verify_message})"
     if isinstance(error, ssl.SSLError):
         return f"TLS failed ({error.reason}): check whether the URL should begin with http://"
     if isinstance(error, HTTPException):
