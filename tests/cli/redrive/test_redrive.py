@@ -7,7 +7,7 @@ import json
 
 import pytest
 from support.clients.kit import values_in
-from support.waiting import PATIENCE_S, eventually
+from support.waiting import PATIENCE_S, eventually, until
 
 from walrusmq.blocking import Admin, Producer, ShareConsumer
 from walrusmq.cli import main
@@ -293,3 +293,53 @@ def test_keys_whose_topic_has_grown_get_a_warning(broker, run):
 
     assert main(["topics", "alter", "grown", "--partitions", "3", "-b", broker.bootstrap_servers]) == 0
     assert "--repartition" in run("grown", "--dry-run").err
+
+
+def test_a_retry_topic_returns_each_given_up_record_once_and_no_other(broker, run, monkeypatch, caplog):
+    monkeypatch.setattr("walrusmq.client.consumer.dead_letters.LAST_WAIT_S", 0.001)
+    failures = {b"once": 1, b"bad": 99, b"just in time": 19, b"worse": 99}
+
+    async def handle(record):
+        failures[record.value] -= 1
+        if failures[record.value] >= 0:
+            raise ValueError("no")
+
+    async def work():
+        async with Consumer(broker.bootstrap_servers, "jobs", "dlq.jobs") as consumer:
+            running = asyncio.create_task(consumer.process(handle, dead_letter="dlq.jobs"))
+            await until(lambda: caplog.text.count("failed for good") == 2 and failures[b"just in time"] < 0)
+            consumer.stop_processing()
+            await running
+
+    broker.create_topic("dlq.jobs")
+    with Producer(broker.bootstrap_servers) as producer:
+        for value in failures:
+            producer.send("jobs", value, headers={"trace": "1"})
+    asyncio.run(work())
+    write_letters(broker, "jobs", "of another service")
+
+    assert run("jobs", "--dry-run", "--all-copies").out == "would send 61 letters to jobs\n"
+    assert run("jobs", "--max", "1").out == "sent 1 letter to jobs\n"
+    assert run("jobs").out == "sent 2 letters to jobs\n"
+    assert run("jobs").out == "sent no letters\n"
+
+    returned = [(record.value, record.headers) for record in broker.records("jobs")[4:]]
+    assert returned == [(b"bad", (("trace", b"1"),)), (b"worse", (("trace", b"1"),)), (b"of another service", ())]
+
+
+def test_the_unmarked_copies_of_an_older_client_are_told_apart_by_their_origins(broker, run):
+    def origin(topic):
+        return [("dead-letter-topic", topic), ("dead-letter-partition", "0"), ("dead-letter-offset", "0")]
+
+    broker.create_topic("older"), broker.create_topic("plain")
+    with Producer(broker.bootstrap_servers) as producer:
+        producer.send("dlq.older", "handled", headers=origin("older"))
+        producer.send("dlq.older", "of another service", headers=origin("plain"))
+        for rounds in range(20):
+            producer.send("dlq.older", "given up", headers=origin("older") + origin("dlq.older") * rounds)
+        producer.send("dlq.older", "handled", headers=origin("older"))
+
+    said = run("older")
+    assert (said.out, "Left out 21 records" in said.err) == ("sent 1 letter to older, 1 letter to plain\n", True)
+    assert [record.value for record in broker.records("older")] == [b"given up"]
+    assert run("older").out == "sent no letters\n"

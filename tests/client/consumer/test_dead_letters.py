@@ -10,7 +10,8 @@ from support.waiting import until
 
 from walrusmq.client import Admin, Consumer, Producer, Record
 from walrusmq.client.consumer import dead_letters
-from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, QUICK_ROUNDS, DeadLetters
+from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, RETRY_AT, DeadLetters, wait_s_for
+from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.runtime.timing import clocks
 
 HOUR_MS = 3_600_000
@@ -82,8 +83,7 @@ async def test_a_retention_that_the_broker_doesnt_name_counts_as_a_day(address, 
 async def test_a_consumer_that_reads_its_own_dead_letters_doesnt_loop(
     address, caplog, monkeypatch, topics, pattern, failures, letters
 ):
-    monkeypatch.setattr("walrusmq.client.consumer.retries.LAST_RETRY_S", 0.001)
-    monkeypatch.setattr("walrusmq.client.consumer.retries.FIRST_RETRY_S", 0.001)
+    monkeypatch.setattr(dead_letters, "LAST_WAIT_S", 0.001)
     attempts = []
 
     async def handle(record):
@@ -101,6 +101,87 @@ async def test_a_consumer_that_reads_its_own_dead_letters_doesnt_loop(
         consumer.stop_processing()
         await work
 
-    extra_retries = sum(range(letters - QUICK_ROUNDS + 1))
-    assert attempts == ["orders.eu"] + ["orders.dlq"] * (letters + extra_retries)
+    assert attempts == ["orders.eu"] + ["orders.dlq"] * min(letters, MAX_ROUNDS - 1)
     assert len(await read_records(address, "orders.dlq")) == letters
+
+
+def copy_in(topic, *origins, retry_at_s=None):
+    headers = [("dead-letter-topic", origin.encode()) for origin in origins]
+    headers += [] if retry_at_s is None else [(RETRY_AT, b"%d" % (retry_at_s * 1000))]
+    return Record(topic, 0, 0, -1, None, b"", tuple(headers))
+
+
+async def test_the_copies_in_a_retry_topic_wait_for_two_minutes_in_all(address, now_ms):
+    async with Producer(address) as producer:
+        topic = DeadLetters(producer, "retry", Subscription(["retry"], None))
+        await topic.send(copy_in("orders"), "why")
+        for rounds in range(1, MAX_ROUNDS):
+            await topic.send(copy_in("retry", "orders", *["retry"] * (rounds - 1)), "why")
+
+    *tried, last = await read_records(address, "retry")
+    assert [*map(wait_s_for, tried)] == [0, 0, 0, 0.5, 1, 2, 4, 8] + [10] * 11
+    assert [copy.header("dead-letter-given-up") for copy in (tried[-1], last)] == [None, b"true"]
+
+
+def test_a_wrong_clock_or_header_makes_no_copy_wait_for_long():
+    assert wait_s_for(copy_in("retry", "orders", retry_at_s=time.time() + 9999)) == 10
+    for text in None, b"", b"soon", b"9" * 5000:
+        assert wait_s_for(copy_in("retry")._replace(headers=((RETRY_AT, text),))) == 0
+
+
+@pytest.mark.parametrize("order", ["key", "partition"])
+async def test_the_waits_of_many_copies_overlap_and_none_is_retried_in_place(address, order):
+    due_s = int(time.time()) + 2
+    attempts = []
+
+    async def handle(record):
+        attempts.append((record.offset, time.time()))
+        raise ValueError("not yet")
+
+    async with Producer(address) as producer:
+        headers = copy_in("retry", "orders", *["retry"] * 14, retry_at_s=due_s).headers
+        for _ in range(30):
+            await producer.enqueue("retry", "bad", headers=headers)
+
+    async with Consumer(address, "retry") as consumer, asyncio.timeout(20):
+        await consumer.process(handle, dead_letter="retry", order=order, until="end")
+
+    assert [offset for offset, _ in attempts] == list(range(30))
+    assert attempts[0][1] > due_s - 0.05
+
+
+async def test_a_stop_neither_waits_for_a_young_copy_nor_commits_it(address):
+    handled = []
+
+    async def handle(record):
+        handled.append(record.offset)
+
+    async with Producer(address) as producer:
+        for wait_s in 0, 10, 0:
+            await producer.send("retry", "a", headers=copy_in("retry", "t", retry_at_s=time.time() + wait_s).headers)
+
+    async with Consumer(address, "retry", group="g") as consumer:
+        work = asyncio.create_task(consumer.process(handle, dead_letter="retry"))
+        await until(lambda: handled)
+        consumer.stop_processing()
+        await asyncio.wait_for(work, 5)
+
+    async with Admin(address) as admin:
+        assert (handled, [*(await admin.group_offsets("g")).values()]) == ([0], [1])
+
+
+@pytest.mark.parametrize(
+    ("names", "record", "is_sent"),
+    [
+        ((), copy_in("o.theirs", "o.eu"), True),
+        ((), copy_in("o.theirs", "o.eu", "o.ours"), False),
+        ((), copy_in("o.eu", "o.eu", "o.ours"), True),
+        (("o.ours",), copy_in("o.theirs", "o.eu", "o.ours"), False),
+        (("o.ours", "o.theirs"), copy_in("o.theirs", "o.eu", "o.ours"), True),
+        (("o.ours", "o.theirs"), copy_in("o.theirs", "o.eu", *["o.ours", "o.theirs"] * MAX_ROUNDS), False),
+        (("o.theirs",), copy_in("o.theirs", *["o.ours", "o.theirs"] * MAX_ROUNDS), True),
+    ],
+)
+def test_two_services_dont_pass_a_dead_letter_back_and_forth(names, record, is_sent):
+    topic = DeadLetters(Producer("127.0.0.1:1"), "o.ours", Subscription(names, r"o\..*"))
+    assert (topic.why_not_again(record) == "") == is_sent

@@ -13,9 +13,10 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.groups.topic_readers import TopicReaders
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, command, json_option, report, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, command, json_option, rare_option, report, show_result, tell
 from walrusmq.cli.redrive.dead_letters import CODEC, Origins, TemporarilyUndeliverable, Undeliverable
 from walrusmq.cli.redrive.original_records import WAIT_MS
+from walrusmq.cli.redrive.retry_topics import RetryCopies
 from walrusmq.cli.topics.command import existing
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
 from walrusmq.client.errors import check
@@ -52,6 +53,7 @@ EXAMPLES = """
 @click.option("--skip", is_flag=True, help="Skip the records that can't be sent back, instead of stopping there.")
 @click.option("--to", metavar="TOPIC", help="Send the records to this topic instead.")
 @click.option("--overwrite", is_flag=True, help="In a compacted topic, also replace newer values and deletions.")
+@rare_option("--all-copies", is_flag=True, help="From a retry topic, also send the copies that weren't given up.")
 @json_option
 @destructive_bootstrap_option
 async def redrive(
@@ -61,6 +63,7 @@ async def redrive(
     skip: bool,
     to: str | None,
     overwrite: bool,
+    all_copies: bool,
     as_json: bool,
     bootstrap: Servers,
 ) -> int:
@@ -69,6 +72,8 @@ async def redrive(
     They arrive as new records, so every group that reads those topics gets them again. The command stops at the end
     that TOPIC had when it began. The records stay in TOPIC, and the next run continues after the last one that was
     sent. The group walrusmq-redrive keeps that position, so `walrusmq groups reset` moves it.
+
+    From a retry topic of `process`, only the records that it has given up are sent, each once.
     """
     if to == topic:
         raise click.UsageError("--to must name another topic")
@@ -91,17 +96,31 @@ async def redrive(
             sending = await stack.enter_async_context(Producer(bootstrap, compression_type=CODEC)), cursor
 
         origins = Origins(admin, records, to=to, may_overwrite=overwrite)
-        run = Redrive(dead_letters, origins, readers=TopicReaders(admin), sending=sending, most=most, skips=skip)
+        copies = None if all_copies else RetryCopies()
+        run = Redrive(
+            dead_letters, origins, copies=copies, readers=TopicReaders(admin), sending=sending, most=most, skips=skip
+        )
 
         done = await admin.group_offsets(CURSOR)  # first, since another run may move it past our ends
         ends = await admin.find_offsets(topic, isolation_level="read_committed")
         firsts = await admin.find_offsets(topic, "earliest")
         lasts = await admin.find_offsets(topic)
+        spans = []
         for where, end in sorted(ends.items()):
             start = done.get(where, 0)
-            await run.send_partition(where, start if firsts[where] <= start <= lasts[where] else firsts[where], end)
+            spans.append((where, start if firsts[where] <= start <= lasts[where] else firsts[where], end))
+
+        if copies is not None:
+            for span in spans:
+                await copies.survey(records, *span)
+        for span in spans:
+            await run.send_partition(*span)
 
     origins.warn_of_moved_keys()
+    if run.retried:
+        left_out = counted(run.retried, "record")
+        tell(f"{topic} is a retry topic. Left out {left_out} that process retries itself (see --all-copies).", err=True)
+
     BAR.hide()
     result = {
         "topic": topic,
@@ -124,14 +143,16 @@ class Redrive:
         dead_letters: Consumer,
         origins: Origins,
         *,
+        copies: RetryCopies | None,
         readers: TopicReaders,
         sending: tuple[Producer, Cluster] | None,
         most: int | None,
         skips: bool,
     ) -> None:
-        """``sending`` is None in a dry run. Its cluster commits the cursor."""
+        """``sending`` is None in a dry run. Its cluster commits the cursor. Without ``copies``, all are sent."""
         self._consumer = dead_letters
         self._origins = origins
+        self._copies = copies
         self._readers = readers
         self._sending = sending
         self._left = most
@@ -140,6 +161,7 @@ class Redrive:
         self._can_commit = False
         self.sent: Counter[str] = Counter()
         self.skipped = 0
+        self.retried = 0
         self.stopped_at: dict[TopicPartition, int] = {}
 
     async def send_partition(self, where: TopicPartition, start: int, end: int) -> None:
@@ -151,15 +173,21 @@ class Redrive:
             return
 
         at_once = 1
+        passed = None  # the end of the retried copies that the cursor has yet to pass
         await self._consumer.assign([where])
         self._consumer.seek(where, start)
 
         while self._left != 0 and where not in self.stopped_at and (self._consumer.position(where) or 0) < end:
             most = min(at_once, self._left or at_once)
             found = await self._consumer.getmany(timeout_ms=WAIT_MS, max_records=most)
-            dead_letters = [record for record in found.get(where, ()) if record.offset < end]
+            records = [record for record in found.get(where, ()) if record.offset < end]
+            dead_letters = [record for record in records if not (self._copies and self._copies.is_retried(record))]
+            self.retried += len(records) - len(dead_letters)
             if not dead_letters:
+                passed = records[-1].offset + 1 if records else passed
                 continue
+
+            passed = None
 
             await self._send(where, dead_letters)
             BAR.show(f"{where}: {counted(self.sent.total(), 'letter')}", dead_letters[-1].offset - start, end - start)
@@ -169,7 +197,10 @@ class Redrive:
                 self._left -= len(dead_letters)
 
             if self.stopped_at.get(where) != dead_letters[0].offset:
-                await self._move_cursor(where, self.stopped_at.get(where, dead_letters[-1].offset + 1))
+                await self._move_cursor(where, self.stopped_at.get(where, records[-1].offset + 1))
+
+        if passed is not None:
+            await self._move_cursor(where, passed)
 
     async def _move_cursor(self, where: TopicPartition, offset: int) -> None:
         if self._sending is not None:

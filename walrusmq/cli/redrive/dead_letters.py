@@ -127,6 +127,8 @@ class Origins:
             )
 
         copy = _copy_in(dead_letter, kind)
+        while kind == OF_PROCESS and copy.topic == dead_letter.topic and _find_format(copy) == OF_PROCESS:
+            copy = _copy_in(copy, kind)  # each round in a retry topic has added its headers
         if kind != OF_SHARE_GROUP:
             return copy
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
-from walrusmq.client.consumer.dead_letters import DeadLetters
+from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_header, wait_s_for
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Item
 from walrusmq.client.handlers import (
@@ -44,6 +44,8 @@ class Outcome(Enum):
     FAILED = auto()
     """The record has used up a retry."""
     OUTAGE = auto()
+    EARLY = auto()
+    """The record is a copy in a retry topic, and isn't old enough. The handler wasn't called."""
     VOID = auto()
     """The attempt says nothing about its record."""
 
@@ -76,11 +78,18 @@ class Attempts:
 
     def is_last_next(self, item: Item) -> bool:
         """Whether one more failure makes a dead letter of the item."""
-        return self.dead_letters is not None and item.failures >= self.retries + item.extra_retries
+        return self.dead_letters is not None and item.failures >= self.retries
 
     async def make(self, item: Item, call: ProcessCall) -> Outcome:
         """Call the handler once. Raises a final error."""
         record = item.record
+        if self.dead_letters is not None and self.dead_letters.is_copy(record):
+            if latest_header(record, GIVEN_UP) is not None:
+                return Outcome.GIVEN_UP
+            if not item.wait_s and (wait_s := wait_s_for(record)):
+                item.wait_s = wait_s
+                return Outcome.EARLY
+
         if self.deserializers.lacks_schema(record):
             await self.deserializers.try_to_load(record)
             return Outcome.VOID  # the partition may have been paused or moved meanwhile
@@ -108,11 +117,8 @@ class Attempts:
             self.is_outage_by_cause = is_only_caused_by(error, self.outage_errors)
             return Outcome.OUTAGE
 
-        if self.dead_letters is not None:
-            item.extra_retries = self.dead_letters.extra_retries(item.record)
-
         item.failures += 1
-        may_retry = item.failures <= self.retries + item.extra_retries
+        may_retry = item.failures <= self.retries
         if not may_retry and self.dead_letters is None:
             if isinstance(error, asyncio.CancelledError):  # raising that would end the caller's task in silence
                 raise RuntimeError(f"the handler of {item} has awaited something that was cancelled") from error
@@ -142,5 +148,8 @@ class Attempts:
             return Outcome.GIVEN_UP
 
         await self.dead_letters.send(item.record, text)
-        log.error("handling %s failed, and the record was sent to %s: %r", item, self.dead_letters.topic, text)
+        if self.dead_letters.is_last_round(item.record):
+            log.error("handling %s failed for good, and the record stays in that topic for `redrive`: %r", item, text)
+        else:
+            log.error("handling %s failed, and the record was sent to %s: %r", item, self.dead_letters.topic, text)
         return Outcome.GIVEN_UP

@@ -472,7 +472,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
 
         If the consumer also reads ``dead_letter``, a record that fails there again stays there. But if it names that
-        topic, and not just its pattern matches it, it is a retry topic: a record is sent to it up to 20 times.
+        topic, and not just its pattern matches it, it is a retry topic: a record is sent to it up to 20 times,
+        over two minutes.
 
         ``outage_errors`` names the exceptions that are no record's fault, such as your database's connection error.
         They use up no retry, and make no dead letter. The consumer logs the outage, and backs off until it ends.
@@ -513,8 +514,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             stack.enter_context(self._calls.track(dispatcher))
             if dead_letter is not None:
                 producer = await stack.enter_async_context(Producer(**self._connecting))
-                is_matched = self._subscription.is_only_matched(dead_letter)
-                attempts.dead_letters = DeadLetters(producer, dead_letter, is_matched=is_matched)
+                attempts.dead_letters = DeadLetters(producer, dead_letter, self._subscription, reader.fetcher.positions)
 
             try:
                 await dispatcher.run(self._closing)

@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Collection
 
+from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.errors import ClientError
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.runtime.timing import clocks
+from walrusmq.runtime.timing.backoff import doubling_pauses_s
 
 RETENTION = "retention.ms"
 MAX_USED_SHARE = 0.1
@@ -18,40 +22,84 @@ ASSUMED_RETENTION_MS = 86_400_000
 """This applies if the topic's settings can't be read."""
 LOOKUP_S = 300.0
 MAX_ROUNDS = 20
-"""How often one record is sent to a retry topic: a dead-letter topic that the consumer itself has named."""
-QUICK_ROUNDS = 10
-"""Each later round has one retry more than the last. Their pauses keep a short outage from using up all rounds."""
+"""How often one record is sent to a dead-letter topic. In a retry topic, the last copy is the record given up."""
+QUICK_ROUNDS = 3
+"""Later copies wait before their attempt, for two minutes in all. So a short outage doesn't use up the rounds."""
+FIRST_WAIT_S = 0.5
+LAST_WAIT_S = 10.0
+"""A waiting copy can hold up those behind it. They are younger, so none is held up for longer than this."""
+MAX_DIGITS = 19
+
 ORIGIN = "dead-letter-topic"
+RETRY_AT = "dead-letter-retry-at"
+"""When a copy in a retry topic gets its attempt, in ms since 1970. The last has `GIVEN_UP`."""
+GIVEN_UP = "dead-letter-given-up"
 
 log = logging.getLogger("walrusmq.client")
 
 
 class DeadLetters:
-    """A dead-letter topic. ``is_matched`` says that the consumer reads it only because of its pattern."""
+    """A consumer's dead-letter topic. It is a *retry topic* if the consumer names it, or has assigned it to itself."""
 
-    def __init__(self, producer: Producer, topic: str, *, is_matched: bool = False) -> None:
+    def __init__(
+        self,
+        producer: Producer,
+        topic: str,
+        subscription: Subscription | None = None,
+        assigned: Collection[TopicPartition] = (),
+    ) -> None:
+        """``assigned`` is a live view of the consumer's partitions."""
         self.topic = topic
-        self._is_matched = is_matched
+        self._subscription = subscription or Subscription((), None)
+        self._assigned = assigned
+        self._is_matched = self._subscription.is_only_matched(topic)
         self._producer = producer
         self._retention_ms: float = ASSUMED_RETENTION_MS
         self._looked_up_at = -math.inf
         self._looking_up = asyncio.Lock()
 
+    def is_copy(self, record: Record) -> bool:
+        """Whether a record has been read from the consumer's own retry topic."""
+        return record.topic == self.topic and not self._is_matched
+
     def why_not_again(self, record: Record) -> str:
-        """Why a record from this very topic isn't sent to it once more. Empty if it is to be sent."""
-        if record.topic != self.topic:
-            return ""
-        if self._is_matched:
+        """Why a record that has been in this topic isn't sent to it once more. Empty if it is to be sent."""
+        if record.topic == self.topic and self._is_matched:
             return "it is the dead-letter topic, which the consumer's pattern matches too"
 
-        rounds = _count_rounds(record)
-        return f"it has been sent there {rounds} times" if rounds >= MAX_ROUNDS else ""
+        rounds = self._count_rounds(record)
+        if record.topic == self.topic:
+            return f"it has been sent there {rounds} times" if rounds >= MAX_ROUNDS else ""
 
-    def extra_retries(self, record: Record) -> int:
-        """How many more retries than usual a record gets, because it has often failed in the retry topic."""
-        if record.topic != self.topic or self._is_matched:
-            return 0
-        return max(0, min(_count_rounds(record), MAX_ROUNDS) - QUICK_ROUNDS)
+        # A record that returns to its first topic has been sent back on purpose.
+        if not rounds or origins_of(record)[0] in (self.topic, record.topic):
+            return ""
+
+        is_accident = self._is_matched or self._subscription.is_only_matched(record.topic)
+        if is_accident or rounds >= MAX_ROUNDS:
+            return f"it has been in {self.topic} before, and another consumer has passed it back"
+        return ""
+
+    def is_last_round(self, record: Record) -> bool:
+        """Whether the next copy of a record gets no attempt."""
+        return self.is_copy(record) and self._count_rounds(record) + 1 >= MAX_ROUNDS
+
+    def _count_rounds(self, record: Record) -> int:
+        return origins_of(record).count(self.topic) + (record.topic == self.topic)
+
+    def _is_retry_topic(self) -> bool:
+        if self._subscription.names or self._subscription.pattern:
+            return self.topic in self._subscription.names
+        return any(where.topic == self.topic for where in self._assigned)
+
+    def _plan_retry(self, record: Record) -> dict[str, str]:
+        """The header that says what happens to the next copy."""
+        if self.is_last_round(record):
+            return {GIVEN_UP: "true"}
+
+        slow_rounds = self._count_rounds(record) + 1 - QUICK_ROUNDS
+        wait_s = doubling_pauses_s(FIRST_WAIT_S, LAST_WAIT_S, slow_rounds)[-1] if slow_rounds > 0 else 0.0
+        return {RETRY_AT: str(int((clocks.wall_s() + wait_s) * 1000))}
 
     async def send(self, record: Record, error: str) -> None:
         """Raises a ClientError."""
@@ -66,6 +114,9 @@ class DeadLetters:
         if timestamp_ms is not None and await self._is_too_old(timestamp_ms):
             origin["dead-letter-timestamp"] = str(int(timestamp_ms))
             timestamp_ms = None
+
+        if self._is_retry_topic():
+            origin |= self._plan_retry(record)
 
         headers = [*record.headers, *origin.items()]
         await self._producer.send(self.topic, record.value, key=record.key, headers=headers, timestamp_ms=timestamp_ms)
@@ -94,5 +145,24 @@ class DeadLetters:
             self._retention_ms = int(config.value) if int(config.value) >= 0 else math.inf
 
 
-def _count_rounds(record: Record) -> int:
-    return sum(name == ORIGIN for name, _ in record.headers)
+def origins_of(record: Record) -> list[str]:
+    """The topics in which a record has failed, in order."""
+    return [(value or b"").decode(errors="replace") for name, value in record.headers if name == ORIGIN]
+
+
+def latest_header(record: Record, wanted: str) -> bytes | None:
+    """A header that the latest failure has added. Those of earlier failures are outdated."""
+    for name, value in reversed(record.headers):
+        if name == wanted:
+            return value
+        if name == ORIGIN:
+            break
+    return None
+
+
+def wait_s_for(copy: Record) -> float:
+    """How much longer a copy in a retry topic must wait. Its writer's clock may be wrong."""
+    text = latest_header(copy, RETRY_AT) or b""
+    if not text.isdigit() or len(text) > MAX_DIGITS:
+        return 0.0
+    return max(0.0, min(int(text) / 1000 - clocks.wall_s(), LAST_WAIT_S))
