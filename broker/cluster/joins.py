@@ -7,7 +7,7 @@ import logging
 from itertools import count
 
 from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
-from walrusmq.broker.cluster.replacement import nodes_with_same_address, predecessor
+from walrusmq.broker.cluster.replacement import may_return, nodes_with_same_address, predecessor
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.capabilities import check_protections
 from walrusmq.broker.metadata.proposer import propose_with_retries
@@ -30,7 +30,7 @@ logger = logging.getLogger("walrusmq.cluster")
 PROMOTE_WITHIN_ENTRIES = 100
 """A learner this close to the end of the log has caught up. A lagging voter would slow down the others."""
 VOTER_LOST_S = 600.0
-"""A voter is replaced after being silent this long. A restart or a network repair takes less."""
+"""A voter may lose its vote after being silent this long. A restart or a network repair takes less."""
 VOTER_CHECK_S = 0.05
 CHANGE_RETRY_S = 0.1
 CHANGE_TRIES = 20
@@ -266,6 +266,7 @@ class Joins:
             able=able,
             silent=silent,
             lost=lost,
+            absent={learner for learner in members.learners - able if may_return(learner, self._image, members)},
             layout=voting_layout(self._image),
         )
         if change is not None:

@@ -49,6 +49,18 @@ def nodes_with_same_address(request: JoinClusterRequest, image: ClusterImage) ->
     return [node for node in image.nodes.values() if advertised in _main_address(node)]
 
 
+def may_return(node_id: int, image: ClusterImage, members: Configuration) -> bool:
+    """Whether the node has registered, isn't about to leave, and has no successor at one of its addresses."""
+    node = image.nodes.get(node_id)
+    member = members.member(node_id)
+    if node is None or member is None or node.is_leaving:
+        return False
+
+    is_internal_reused = sum((each.host, each.port) == (member.host, member.port) for each in members.members) > 1
+    is_advertised_reused = sum(_main_address(each) == _main_address(node) for each in image.nodes.values()) > 1
+    return not is_internal_reused and not is_advertised_reused
+
+
 def _get_advertised_address(request: JoinClusterRequest) -> tuple[str, int] | None:
     return (request.advertised_host, request.advertised_port) if request.advertised_host else None
 

@@ -14,6 +14,7 @@ import warnings
 from simulation.brokers.growth_world import GrowthWorld
 from simulation.brokers.merge_world import MergeWorld
 from simulation.brokers.mistakes import MISTAKES, planted
+from simulation.brokers.outage_world import OutageWorld
 from simulation.brokers.settings_world import SettingsWorld
 from simulation.brokers.stop_world import StopWorld
 from simulation.brokers.store_world import StoreWorld
@@ -37,6 +38,7 @@ def main() -> int:
     parser.add_argument("--stops", action="store_true", help="whole clusters that stop cleanly, and are restored")
     parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")
     parser.add_argument("--growth", action="store_true", help="four to nine nodes in racks, which come and go")
+    parser.add_argument("--outages", action="store_true", help="nodes that fail in turn, and outlast each timer")
     parser.add_argument("--settings", action="store_true", help="nodes with different retentions, which come and go")
     parser.add_argument("--programs", action="store_true", help="our clients in programs that block, hang and stop")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
@@ -50,6 +52,7 @@ def main() -> int:
     world = MergeWorld if arguments.merges else world
     world = StopWorld if arguments.stops else world
     world = GrowthWorld if arguments.growth else world
+    world = OutageWorld if arguments.outages else world
     world = SettingsWorld if arguments.settings else world
     world = ProgramWorld if arguments.programs else world
     if world is World:

@@ -126,10 +126,13 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         return problem(f"{what}, and clients wait for it", advice)
 
     if node.state == "dead" and node.session_age_ms >= LONG_DEAD_MS:
-        advice = f"unless it is about to return, remove it with {remove}, and add another node"
+        advice = f"unless it is about to return, first add another node, and then remove this one with {remove}"
         return problem(f"{what}, and has been silent for {node.session_age_ms // 60_000:,} minutes", advice)
 
-    advice = f"start it, or remove it permanently with {remove}. If it is running, check its network and the MTU"
+    advice = (
+        f"start it, or first add another node and then remove this one with {remove}. "
+        "If it is running, check its network and the MTU"
+    )
     if node.state == "dead" and cluster.copies.feature_level != UNKNOWN and not outage(cluster.copies):
         advice += ". Other nodes have copies of all its records"
     return problem(what, advice)
