@@ -157,6 +157,11 @@ class ObjectStore:
 
     async def hurry(self) -> list[str]:
         """Start the uploads that would otherwise wait. Returns the partitions whose open segments need one."""
+        await self.hurry_sealed()
+        return await self.backlog.hurry()
+
+    async def hurry_sealed(self) -> None:
+        """Like `hurry`, but leave the open segments alone."""
         now_s = self._parts.clock.monotonic()
         if now_s - self._retried_s >= HURRIED_RETRY_S:
             self._retried_s = now_s
@@ -164,7 +169,6 @@ class ObjectStore:
 
         self._rewrites.end_deferrals()
         await self._uploads.store_due_rewrites()
-        return await self.backlog.hurry()
 
     @property
     def are_uploads_rejected(self) -> bool:

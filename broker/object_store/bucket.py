@@ -54,10 +54,10 @@ REFUSED = r"PermissionDenied|\b403 Forbidden"
 """obstore gives the errors of a listing no type of their own."""
 THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
 REJECTED = (
-    r"status code: 4(?!08|09|29)[0-9]{2} |redirect without LOCATION|Invalid(Certificate|Message)"
+    r"status code: (4(?!08|09|29)[0-9]{2}|507) |redirect without LOCATION|Invalid(Certificate|Message)"
     r"|No space left|Read-only file system|Permission denied|[Qq]uota exceeded"
 )
-"""Any 4xx but a timeout, a conflict and throttling; a wrong region or endpoint; and a folder that takes no writes."""
+"""Any 4xx but a timeout, a conflict and throttling; a wrong region or endpoint; and a full or read-only store."""
 IDLE_UPLOAD = "RequestTimeout"
 """S3's code for an upload that has stalled. It comes with the status 400."""
 NO_CONDITIONS = r"NotImplemented|\b501 Not|not (yet )?(supported|implemented)|Operation not permitted"

@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.commands import RecordTails, SetHolders
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
 from walrusmq.broker.object_store.bucket import Bucket, BucketMissing, ObjectMissing, Refused, Rejected, StoreError
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
-from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
+from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name, trial_key
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
@@ -85,6 +85,10 @@ class Claim:
     async def check(self) -> str:
         """Ask the store whether the folder is there. Raises StoreError."""
         return await self._work.outcome("claiming the object store", self._check)
+
+    async def try_write(self) -> None:
+        """Find out whether the store takes writes. Raises StoreError."""
+        await self._bucket.put(trial_key(await self.folder()), b"")
 
     async def watch(self) -> None:
         """Like `check`, but also move to a new folder if a clone has taken over this folder."""

@@ -100,7 +100,7 @@ class Turns:
             logger.debug("old turns stay: %s", error)
 
     async def _try_condition(self, folder: str) -> None:
-        key = f"{folder}/{TURNS}/trial"
+        key = trial_key(folder)
         self.is_exclusive = not (await self._bucket.create(key, b"") and await self._bucket.create(key, b""))
         if not self.is_exclusive:
             logger.warning(
@@ -122,6 +122,11 @@ class Turns:
         listing = self._bucket.list(f"{folder}/{TURNS}")
         names = [listed.key.rpartition("/")[2] async for some in listing for listed in some]
         return [int(name) for name in names if name.isascii() and name.isdigit() and len(name) <= MAX_INDEX_DIGITS]
+
+
+def trial_key(folder: str) -> str:
+    """An empty object with which nodes try what the store does. Nobody reads it."""
+    return f"{folder}/{TURNS}/trial"
 
 
 def _key(folder: str, turn: int) -> str:

@@ -1,21 +1,23 @@
 """A stopping node's *last upload*. Afterwards the object store has all that was acknowledged, or names what it lacks.
 
-1. The node *pauses*: it appends only the markers of transactions that are decided already.
-2. It uploads in rounds, until nothing is missing, the store rejects the uploads, or the time is nearly up.
-3. It records that it has uploaded everything, so that nobody misses its single replicas while it is down.
-4. It stores a snapshot, which lists what is missing.
+1. If there is time, the node *catches up*: it serves until the store has taken a write, and has the sealed segments.
+2. It *pauses*: it appends only the markers of transactions that are decided already.
+3. It uploads in rounds, until nothing is missing, the store rejects the uploads, or the time is nearly up.
+4. It records that it has uploaded everything, so that nobody misses its single replicas while it is down.
+5. It stores a snapshot, which lists what is missing.
 
 Only an error of the class `Rejected` makes a step give up on the store. After any other, it is tried until the time
 is up, and so is a slow one.
 
 Uploads must be recorded in the metadata log, which takes a majority. So if this stop ends the majority, all live nodes
-take the first three steps. They stay paused until a majority is back, since a lease would let them acknowledge more.
+take the first four steps. They stay paused until a majority is back, since a lease would let them acknowledge more.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -53,6 +55,10 @@ Result = TypeVar("Result")
 
 ANSWER_S = 1.5
 """How long another node may take for each answer."""
+PAUSE_S = 30.0
+"""The end of the time limit belongs to the newest records, so catching up stops this long before it."""
+CAUGHT_UP_S = 2.0
+"""If the sealed segments took longer than this, those that were sealed meanwhile are awaited too."""
 SNAPSHOT_FRACTION = 0.1
 """The part of a long time limit that is kept for the snapshot."""
 REJECTED_TRIES = 3
@@ -94,8 +100,10 @@ class Unstored:
     """What a restore would lack."""
 
     names: set[str] = field(default_factory=set)
+    awaited: set[str] = field(default_factory=set)
+    """Those of the names for which waiting may help."""
     is_busy: bool = False
-    """Whether waiting may help."""
+    """Whether waiting may help at all."""
     is_failing: bool = False
     """Whether the store keeps rejecting some node's uploads."""
     is_uploading: bool = False
@@ -103,6 +111,7 @@ class Unstored:
 
     def add(self, names: Collection[str], *, is_busy: bool) -> None:
         self.names.update(names)
+        self.awaited.update(names if is_busy else ())
         self.is_busy |= is_busy
 
 
@@ -226,6 +235,9 @@ class LastUpload:
             self._missing = missing
             return
 
+        with suppress(Rejected):  # the rounds find out whether the store rejects everything
+            await self._catch_up(scope)
+
         unstored = await self._upload_in_rounds(scope)
         if not unstored.is_busy:
             await self._notify(scope, Step.RECORD)
@@ -233,6 +245,42 @@ class LastUpload:
         missing = await self._store_snapshot(listed(unstored.names), scope)
         await self._notify(scope, Step.END, missing)
         self._missing = missing
+
+    @property
+    def _may_catch_up(self) -> bool:
+        return not self._lease.is_paused and self._until_s - self._now_s() > PAUSE_S
+
+    async def _catch_up(self, scope: Scope) -> None:
+        """Serve while a pause would buy nothing. Raises Rejected.
+
+        If the backlog doesn't shrink from one pass to the next, the load outruns the store, and only a pause ends it.
+        """
+        previous_s = math.inf
+        while self._may_catch_up:
+            await self._keep_trying(self._store.claim.try_write)
+            self._store.health.forget_rejections()
+
+            began_s = self._now_s()
+            await self._wait_for_sealed(scope)
+            took_s = self._now_s() - began_s
+            if not CAUGHT_UP_S < took_s < previous_s:
+                return
+            previous_s = took_s
+
+    async def _wait_for_sealed(self, scope: Scope) -> None:
+        """Wait until each partition has been up to date once. Under load, they may never all be at the same time."""
+        awaited = (await self._run_round(scope, Step.CATCH_UP)).awaited
+        progress_s = self._now_s()
+
+        while awaited and self._may_catch_up:
+            await asyncio.sleep(LONGEST_RETRY_S)
+            found = await self._run_round(scope, Step.CATCH_UP)
+            if found.is_uploading or not awaited <= found.awaited:
+                progress_s = self._now_s()
+            elif self._now_s() - progress_s >= (FAILING_S if found.is_failing else NO_PROGRESS_S):
+                return
+
+            awaited &= found.awaited
 
     async def _keep_trying(self, step: Callable[[], Awaitable[Result]]) -> Result:
         """Repeat a step until it works. The caller limits the time. Raises Rejected."""
@@ -285,12 +333,13 @@ class LastUpload:
                         await asyncio.sleep(max(POLL_S, self._now_s() - began_s, rest_s))
         return unstored
 
-    async def _run_round(self, scope: Scope) -> Unstored:
-        answers = await self._ask_all(scope, Step.UPLOAD)
+    async def _run_round(self, scope: Scope, step: Step = Step.UPLOAD) -> Unstored:
+        answers = await self._ask_all(scope, step)
         index = max((answer.applied_index for answer in answers.values()), default=0)
         await self._parts.proposer.log.wait_until(lambda: self._image.applied_index >= index, None)
 
-        unstored = await self._parts.slicer.run(self._search_image(answers, is_for_all=scope is Scope.CLUSTER))
+        answered = self._image.nodes if step is Step.CATCH_UP else answers  # open segments don't count yet
+        unstored = await self._parts.slicer.run(self._search_image(answered, is_for_all=scope is Scope.CLUSTER))
         for answer in answers.values():
             unstored.add(answer.missing, is_busy=answer.is_busy)
             unstored.is_failing |= answer.is_failing
@@ -377,6 +426,10 @@ class LastUpload:
         return await self._take_step(request)
 
     async def _take_step(self, request: LastUploadRequest) -> LastUploadResponse:
+        if request.step == Step.CATCH_UP:
+            await self._store.hurry_sealed()
+            return self._report(Unstored())
+
         is_uploading = request.step == Step.UPLOAD and self._missing is None
         self._parts.lifecycle.is_in_last_upload = is_uploading and self.scope is Scope.CLUSTER
         if request.step == Step.END:
@@ -394,6 +447,9 @@ class LastUpload:
         if request.step == Step.RECORD and is_mark_useful and self._lease.is_paused and not unstored.names:
             self._may_be_marked = True
             await self._parts.proposer.propose(self._mark(has_uploaded=True))
+        return self._report(unstored)
+
+    def _report(self, unstored: Unstored) -> LastUploadResponse:
         return LastUploadResponse(
             applied_index=self._image.applied_index,
             missing=listed(unstored.names),

@@ -11,6 +11,8 @@ from walrusmq.protocol.schema import Request, field, message
 class Step(IntEnum):
     """The steps of a last upload, in their order."""
 
+    CATCH_UP = 3
+    """The receiver retries its uploads of sealed segments, and keeps serving. Nodes before 0.13.0 refuse this step."""
     UPLOAD = 0
     """The receiver pauses its appends, and starts its uploads. This is repeated until no node is busy."""
     RECORD = 1

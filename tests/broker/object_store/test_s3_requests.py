@@ -73,9 +73,9 @@ async def test_a_listing_fails_with_the_same_kind_of_error_as_a_read(tmp_path: P
 
 async def test_only_what_waiting_cant_mend_is_a_rejection(tmp_path: Path, monkeypatch) -> None:
     lasting = ["301/PermanentRedirect", "400/ExpiredToken", "401/Unauthorized", "403/AccessDenied", "404/NoSuchBucket"]
-    lasting += ["404/NoSuchKey", "405/MethodNotAllowed", "413/EntityTooLarge"]
+    lasting += ["404/NoSuchKey", "405/MethodNotAllowed", "413/EntityTooLarge", "507/XMinioStorageFull"]
     passing = ["400/RequestTimeout", "408/Timeout", "409/OperationAborted", "429/TooManyRequests", "500/InternalError"]
-    passing += ["502/BadGateway", "503/SlowDown", "504/GatewayTimeout", "507/StorageFull", "599/Unknown"]
+    passing += ["502/BadGateway", "503/SlowDown", "504/GatewayTimeout", "599/Unknown"]
 
     class Store(BaseHTTPRequestHandler):
         def do_PUT(self) -> None:

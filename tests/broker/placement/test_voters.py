@@ -27,7 +27,9 @@ def decided(
 ) -> Change | None:  # type: ignore[assignment]  # fmt: skip
     """The next change that node 1 makes as controller. By default, all learners are eligible."""
     able = learners if able is None else able
-    return next_change(members(voters, learners), 1, leaving=leaving, able=able, silent=silent, lost=lost, absent=absent)
+    return next_change(
+        members(voters, learners), 1, leaving=leaving, able=able, silent=silent, lost=lost, absent=absent
+    )
 
 
 @pytest.mark.parametrize(

@@ -96,6 +96,82 @@ async def test_a_whole_cluster_stores_what_its_last_node_leads(tmp_path, monkeyp
         assert await values(new) == [b"a"]
 
 
+def hold_segments(node, monkeypatch):
+    """The node uploads no sealed segment until the event that this returns is set."""
+    may_go = asyncio.Event()
+    put = node.object_store.bucket.put
+
+    async def put_later(key, *arguments, **options):
+        if "/segments/" in key:
+            await may_go.wait()
+        return await put(key, *arguments, **options)
+
+    monkeypatch.setattr(node.object_store.bucket, "put", put_later)
+    return may_go
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+@pytest.mark.parametrize("is_time_left", [True, False])
+async def test_the_cluster_serves_while_its_backlog_is_uploaded(tmp_path, monkeypatch, caplog, leader, is_time_left):
+    monkeypatch.setattr(last_upload, "PAUSE_S", 0)
+    monkeypatch.setattr(last_upload, "LONGEST_RETRY_S", last_upload.POLL_S)
+    async with stored_cluster(tmp_path, 2) as nodes:
+        node = nodes[leader]
+        await nodes.create(leader, walrus_rotation="off", retention_ms="-1")
+        may_upload = hold_segments(node, monkeypatch)
+        await nodes.put(b"a")
+        await node.rollovers.begin(node.led.get("t", 0), RolloverReason.MANUAL)
+
+        rounds = []
+        hurry = node.object_store.hurry_sealed
+        monkeypatch.setattr(node.object_store, "hurry_sealed", lambda: rounds.append(1) or hurry())
+        stop = asyncio.create_task(nodes[1].drain())
+        await until(lambda: len(rounds) > 2)
+        assert (await nodes.send(b"b")).error_code == 0
+
+        if not is_time_left:
+            monkeypatch.setattr(last_upload, "PAUSE_S", PATIENCE_S)
+            await until(lambda: node.store.resources.lease.is_paused)
+        may_upload.set()
+        await stop
+        await nodes.kill(1, 2)
+
+    assert await checked(tmp_path) == ([], True)
+    async with restored_node(tmp_path) as new:
+        assert await values(new) == [b"a", b"b"]
+
+
+@pytest.mark.parametrize(("passes_s", "count"), [([1, 1], 1), ([90, 20, 1, 1], 3), ([20, 30, 1], 2)])
+async def test_catching_up_ends_once_the_backlog_is_short_or_stops_shrinking(tmp_path, monkeypatch, passes_s, count):
+    taken_s = []
+
+    async def take_a_pass(_):
+        taken_s.append(passes_s[len(taken_s)])
+
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._stop.last_upload()
+        with monkeypatch.context() as patch:
+            patch.setattr(upload, "_now_s", lambda: sum(taken_s))
+            patch.setattr(upload, "_until_s", 570)
+            patch.setattr(upload, "_wait_for_sealed", take_a_pass)
+            await upload._catch_up(last_upload.Scope.CLUSTER)
+
+    assert len(taken_s) == count
+
+
+async def test_catching_up_doesnt_wait_for_all_busy_partitions_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(last_upload, "LONGEST_RETRY_S", 0)
+    rounds = [last_upload.Unstored(awaited=set(names), is_uploading=True) for names in ("ab", "ac", "bc", "a")]
+    async with stored_cluster(tmp_path, 1) as nodes:
+        upload = nodes[1]._stop.last_upload()
+        with monkeypatch.context() as patch:
+            patch.setattr(upload, "_until_s", nodes[1].awake.monotonic() + 570)
+            patch.setattr(upload, "_run_round", lambda *_: asyncio.sleep(0, rounds.pop(0)))
+            await upload._wait_for_sealed(last_upload.Scope.CLUSTER)
+
+    assert len(rounds) == 1
+
+
 async def test_a_node_stays_paused_until_the_majority_is_back(tmp_path):
     async with stored_cluster(tmp_path, 2) as nodes:
         await nodes.create(2, retention_ms="-1")

@@ -167,7 +167,11 @@ class OutageWorld(BrokerWorld):
         return [machine for machine in self.machines if machine not in self._away and machine not in self._wiped]
 
     def _without_lease(self) -> list[Machine]:
-        return [machine for machine in self._running() if not (machine.is_serving and machine.node.store.resources.lease.is_valid)]
+        return [
+            machine
+            for machine in self._running()
+            if not (machine.is_serving and machine.node.store.resources.lease.is_valid)
+        ]
 
     def _write(self) -> None:
         """A partition whose members have all been down may have to wait for them."""

@@ -40,6 +40,7 @@ NAMED = "a node and the restore name what the store lacks"
 AVAILABLE = "a clean stop leaves as much available as a kill"
 QUICK = "a stop takes less than ten seconds"
 UNREADY = "a paused node isn't ready"
+SERVES = "a stop with time to spare pauses only for the newest records"
 RESUMES = "a cluster that regains its majority takes records"
 
 NEVER_US = 3_600 * US_PER_S
@@ -52,6 +53,7 @@ LONG_DRAIN = (("drain.on.stop.ms", 570_000),)
 REFUSED_KEYS = {"refuse": "/tails/", "deny": "/"}
 PASSING: dict[str, dict[str, object]] = {
     "throttle": {"throttled": "/"},
+    "throttle tails": {"throttled": "/tails/"},
     "throttle snapshots": {"throttled": "/snapshots/"},
     "restart": {"is_gone": True},
     "answer slowly": {"delay_s": 2.0},
@@ -67,9 +69,12 @@ def _is_together(gap_s: float) -> bool:
     return 0 <= gap_s <= TOGETHER_S
 
 
+def _is_paused(machine: Machine) -> bool:
+    return bool(machine.node and machine.node.store.resources.lease.is_paused)
+
+
 def _is_paused_but_ready(machine: Machine) -> bool:
-    node = machine.node
-    return bool(node and node.store.resources.lease.is_paused and not node.monitoring.readiness.unready())
+    return _is_paused(machine) and not machine.node.monitoring.readiness.unready()
 
 
 class Stops(NamedTuple):
@@ -244,6 +249,8 @@ class StopWorld(StoreWorld):
                 raise Violation(QUICK, f"{late} still runs")
             if ready := [machine for machine in self.machines if _is_paused_but_ready(machine)]:
                 raise Violation(UNREADY, f"{ready} refuses records")
+            if self.bucket.throttled == "/" and (paused := [machine for machine in running if _is_paused(machine)]):
+                raise Violation(SERVES, f"{paused} refuses records, though the store takes no write")
             self._pause(0.05)
         self._told_us.clear()
 
@@ -411,9 +418,15 @@ STOP_MISTAKES = (
     ),
     StopMistake(
         "throttling counts as a refusal",
-        Stops((1,), trouble="throttle", given=LONG_DRAIN),
+        Stops((1,), trouble="throttle tails", given=LONG_DRAIN),
         WHOLE,
         Edit("broker.object_store.health:Health.failed", "isinstance(error, Rejected)", "True"),
+    ),
+    StopMistake(
+        "a node pauses before the store has taken a write",
+        Stops((1,), trouble="throttle", given=LONG_DRAIN),
+        SERVES,
+        Edit(f"{LAST_UPLOAD}._catch_up", "claim.try_write", "claim.check"),
     ),
     StopMistake(
         "a stop gives up on a store that restarts",
