@@ -40,5 +40,19 @@ def floors_beyond(image: ClusterImage, now_ms: int, *, keeps_folder: bool = Fals
     )
 
 
+def last_restore(image: ClusterImage) -> int:
+    """Identify the last restore from a backup by its floor of leader epochs, or return 0 if there was none.
+
+    Deleting topics raises the floor too, but only a restore raises it to `EPOCH_STEP`.
+    """
+    floor = image.first_epochs.floor
+    return floor if floor >= EPOCH_STEP else 0
+
+
+def lowest_fresh_producer_id(image: ClusterImage) -> int:
+    """Each producer id from before the last restore is lower than this. So may be some that were given out since."""
+    return image.next_producer_id - PRODUCER_ID_STEP + 1 if last_restore(image) else 0
+
+
 def _number_at(now_ms: int) -> int:
     return (now_ms - ORIGIN_MS) * NUMBERS_PER_MS

@@ -11,7 +11,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.floors import EPOCH_STEP
+from walrusmq.broker.metadata.floors import last_restore
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.registry.call import Call, Text
@@ -232,17 +232,9 @@ class Registry:
         return b"[%s]" % b",".join(parts)
 
     def _new_shard(self, index: int) -> RegistryShard:
-        shard = RegistryShard(index, self._last_restore)
+        shard = RegistryShard(index, lambda: last_restore(self._image))
         shard.highest_ids |= self._ids_before_reset
         return shard
-
-    def _last_restore(self) -> int:
-        """Identify the last restore from a backup by its floor of leader epochs, or return 0 if there was none.
-
-        Deleting topics raises the floor too, but only a restore raises it to `EPOCH_STEP`.
-        """
-        floor = self._image.first_epochs.floor
-        return floor if floor >= EPOCH_STEP else 0
 
     def _follow(self, change: MetadataChange) -> None:
         self.shards.follow(change)

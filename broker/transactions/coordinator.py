@@ -16,6 +16,7 @@ from typing import NamedTuple
 from walrusmq.broker.coordination.shards import SendMarker, Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic
 from walrusmq.broker.metadata.changes import MetadataChange
+from walrusmq.broker.metadata.floors import lowest_fresh_producer_id
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.pacing.fair_share import FairBudget
@@ -381,7 +382,8 @@ class TransactionCoordinator:
 
     async def _initialize(self, key: str, expected: Identity, timeout_ms: int, client: Client | None) -> Identity:
         def rule(new_id: int | None, present: Transaction | None, now_ms: int) -> Transaction:
-            return rules.init_producer(present, expected, timeout_ms, new_id, now_ms)
+            lowest_id = lowest_fresh_producer_id(self._image)
+            return rules.init_producer(present, expected, timeout_ms, new_id, now_ms, lowest_id=lowest_id)
 
         return await self._ask_with_new_id(key, rule, client, repeats_after_abort=True)
 
