@@ -55,6 +55,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "sender",
         "software",
         "software_version",
+        "stalled_commit_s",
         "stalls_at_new_leader",
     )
 
@@ -72,6 +73,8 @@ class ClientSocket(asyncio.BufferedProtocol):
         self.is_from_gateway = False
         #: The partitions of ``__consumer_offsets`` for which the client has last got NOT_COORDINATOR here, and when.
         self.refused_shards = _NO_SHARDS
+        #: When the client was last told to repeat a commit, because the new coordinator hadn't answered in time.
+        self.stalled_commit_s: float | None = None
 
         self.is_librdkafka = False
         #: Whether the client is a librdkafka release whose consumer pauses for up to a second after a leader change.

@@ -447,8 +447,8 @@ class GroupSettings:
     offsets_retention_minutes: int = kafkas(
         Integer(1),
         10_080,
-        "How long committed offsets are kept after the group has lost its last member, or has "
-        "stopped reading the topic.",
+        "How long committed offsets are kept after the group has lost its last member. If it has members, but none "
+        "of them reads the topic, this time counts from the last commit.",
         is_changeable=True,
         keeps=more_if_higher,
     )

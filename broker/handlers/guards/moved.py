@@ -22,6 +22,7 @@ from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S, wait_while
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Function, Outcome, Route, when_ready
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.features import Feature
+from walrusmq.protocol.messages.offset_commit import OffsetCommitResponse
 from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
 if TYPE_CHECKING:
@@ -237,6 +238,9 @@ class _Commit(_Question):
     After NOT_COORDINATOR, the client commits at the new coordinator. Older commits that are still queued on this
     connection could overwrite those offsets, so they are refused too. For a member, that lasts until this node answers
     its heartbeat again. Others send none, so their refusals end after `QUEUED_COMMITS_S`.
+
+    A closing aiokafka consumer never looks for the new coordinator either. So if that is only slow, a member which
+    may be aiokafka is told to repeat its commit here. Its next heartbeat sends it on.
     """
 
     __slots__ = ()
@@ -246,16 +250,31 @@ class _Commit(_Question):
         shard = _shard_of(self._request.group_id, context)
         if self._may_be_queued(shard):
             return response
+        if self._follows_stalled_commit():
+            return await context.slicer.run(_ask_to_repeat(response))
 
         try:
             async with asyncio.timeout(None if context.is_gateway else COMMIT_TIMEOUT_S):
                 response = await super()._complete(response)
         except TimeoutError:
             context.node.reads().forget(context.connection)  # so that a link can't deliver the commit later
+            if self._may_be_aiokafkas():
+                context.connection.stalled_commit_s = context.node.awake.monotonic()
+                return await context.slicer.run(_ask_to_repeat(response))
 
         if await self._is_refused(response):
             _note_refusal(shard, context)
         return response
+
+    def _may_be_aiokafkas(self) -> bool:
+        """aiokafka doesn't name its software."""
+        return self._request.generation_id_or_member_epoch >= 0 and not self._context.connection.software
+
+    def _follows_stalled_commit(self) -> bool:
+        """If each queued commit waited in turn, the heartbeat behind them could come too late."""
+        stalled_s = self._context.connection.stalled_commit_s
+        is_recent = stalled_s is not None and self._context.node.awake.monotonic() - stalled_s < COMMIT_TIMEOUT_S
+        return is_recent and self._may_be_aiokafkas()
 
     def _may_be_queued(self, shard: int) -> bool:
         """Whether the client may have sent this commit before it was told of a refusal."""
@@ -265,3 +284,15 @@ class _Commit(_Question):
 
         is_of_member = self._request.generation_id_or_member_epoch >= 0
         return is_of_member or self._context.node.awake.monotonic() - refused_s < QUEUED_COMMITS_S
+
+
+def _ask_to_repeat(response: Outcome) -> Steps[Outcome]:
+    """Turn an OffsetCommit's refusals into an error that clients retry at the same node."""
+    assert isinstance(response, OffsetCommitResponse)
+    for topic in response.topics:
+        for partition in topic.partitions:
+            if partition.error_code == ErrorCode.NOT_COORDINATOR:
+                partition.error_code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+            yield
+
+    return response

@@ -164,6 +164,7 @@ async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
             assert await member.heartbeat(wire) == 0
 
         await move(nodes, 3)
+        await introduce(wire, "apache-kafka-java")
         with monkeypatch.context() as stuck:
             stuck.setattr(moved, "COMMIT_TIMEOUT_S", 0.01)
             stuck.setattr(StaleReads, "forward", lambda *_: asyncio.Event().wait())
@@ -174,6 +175,27 @@ async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
         leave = LeaveGroupRequest(group_id="b", members=[MemberIdentity(member_id=member.member_id)])
         assert (await wire.ask(leave, 5)).error_code == 0
         assert not (await admin.describe_group("b")).members
+
+
+async def test_a_member_that_may_be_aiokafka_repeats_a_slow_commit_at_the_same_node(tmp_path, monkeypatch) -> None:
+    async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
+        member = await stable_member(wire, "b", session_timeout_ms=600_000)
+        named = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
+        await move(nodes, 2)
+        with monkeypatch.context() as stuck:
+            stuck.setattr(moved, "COMMIT_TIMEOUT_S", 0.01)
+            stuck.setattr(StaleReads, "forward", lambda *_: asyncio.Event().wait())
+            assert await commit(wire, "b", 5, **named) == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+
+        forwarded = dict(nodes[1].metrics.forwarded)
+        assert await commit(wire, "b", 6, **named) == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+        assert nodes[1].metrics.forwarded == forwarded  # a queued commit doesn't wait
+
+        (connection,) = [each for each in nodes[1].listener.connections if each.stalled_commit_s]
+        connection.stalled_commit_s -= moved.COMMIT_TIMEOUT_S
+        assert await commit(wire, "b", 7, **named) == 0
+        assert await committed(wire, "b") == (7, "")
+        assert await member.heartbeat(wire) == ErrorCode.NOT_COORDINATOR
 
 
 async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_refused(
