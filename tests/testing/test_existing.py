@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import shlex
 
 import pytest
 from confluent_kafka import Consumer
@@ -11,8 +13,9 @@ from support.processes.broker_process import free_port
 from support.processes.pytest_runs import pytest_report
 from support.waiting import PATIENCE_S, until
 
-from walrusmq import Admin, Producer
+from walrusmq import Admin, Producer, blocking
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.cli import main
 from walrusmq.client import BrokerError
 from walrusmq.client.admin import listings
 from walrusmq.protocol.error_codes import ErrorCode
@@ -144,6 +147,43 @@ def test_a_run_spares_and_reports_new_names_if_the_broker_had_topics(walrus, tmp
     assert "orders" not in walrus.summary()
     assert ("payroll" in walrus.summary()) == is_spared
     assert ("topics: 'payroll'\n" in said) == ("--walrus-broker-is-mine" in said) == is_spared
+
+
+LEAVING_SUITE = """
+from walrusmq.blocking import Admin, Consumer
+
+def test_leaves_some(walrus):
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.create_topic("audit"), admin.create_topic("brief")
+    with Consumer(walrus.bootstrap_servers, "older", group="night shift") as consumer:
+        list(consumer.read(until="end"))
+
+def test_deletes_one(walrus):
+    with Admin(walrus.bootstrap_servers) as admin:
+        admin.delete_topic("brief")
+
+def test_passes_with_a_topic_of_others(walrus):
+    assert not walrus.records("payroll")
+
+def test_fails_at_an_earlier_runs_record(walrus):
+    assert not walrus.records("older")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [[], ["-n", "1"]])
+def test_the_reports_commands_delete_what_has_stayed(walrus, tmp_path, flags):
+    walrus.send("older", b"42")
+    walrus.create_topic("payroll")
+
+    said = pytest_report(tmp_path, LEAVING_SUITE, "--walrus-bootstrap", walrus.bootstrap_servers, *flags)
+    assert "1 failed, 3 passed" in said
+    assert "night shift" in walrus.groups
+    for line in re.findall(r"^  walrusmq (.*)", said, re.MULTILINE):
+        assert main([*shlex.split(line), "--yes"]) == 0
+
+    with blocking.Admin(walrus.bootstrap_servers) as admin:
+        assert (list(admin.list_topics()), walrus.groups) == (["payroll"], {})
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.nodes.broker_thread import BrokerThread
-from walrusmq.testing.spared import OPTION, SPARED
+from walrusmq.testing.spared import OLDER, OPTION, SPARED, note_listing
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
 from walrusmq.testing.values import Schema, encode_for_send
 from walrusmq.testing.wire import OverTheWire
@@ -132,6 +132,9 @@ class ExistingBroker(OverTheWire):
         left = _leftovers.setdefault(self._bootstrap_servers, set())
         retried = {name for name in names if (kind, name) in left}
         left -= {entry for entry in left if entry[0] == kind}  # if one has gone, somebody else may take its name
+
+        note_listing(kind, names)
+        OLDER.update(self._named.intersection((kind, name) for name in (names & earlier) - retried))
 
         for name in sorted(names - earlier | retried):
             if self._has_other_users and (kind, name) not in self._named and name not in retried:

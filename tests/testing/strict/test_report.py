@@ -15,7 +15,16 @@ from walrusmq.testing.strict.delays import REMEDIES, Delay
 pytestmark = pytest.mark.slow
 
 PAGE = "docs/guides/strict-remedies.md"
-LIBRARIES = ("confluent-kafka-python", "kafka-python", "aiokafka", "walrusmq", "sarama")
+LIBRARIES = (
+    "confluent-kafka-python",
+    "kafka-python",
+    "aiokafka",
+    "walrusmq",
+    "sarama",
+    "apache-kafka-java",
+    "kgo",
+    "kafkajs",
+)
 TESTS = """
 import pytest
 from walrusmq.blocking import Admin

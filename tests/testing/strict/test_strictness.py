@@ -26,7 +26,7 @@ from walrusmq.testing.existing import ExistingBroker
 from walrusmq.testing.nodes.local_broker import LocalBroker
 from walrusmq.testing.nodes.local_cluster import LocalCluster
 from walrusmq.testing.state import maintenance
-from walrusmq.testing.strict import late_assignments, late_metadata, late_writes
+from walrusmq.testing.strict import late_assignments, late_metadata, late_writes, strictness
 from walrusmq.testing.strict.delays import Delay
 from walrusmq.testing.strict.notes import NOTES
 
@@ -322,6 +322,28 @@ def test_the_kit_sees_a_transaction_that_was_committed_just_before_a_kill(strict
 
 
 @pytest.mark.medium
+def test_a_transaction_that_was_committed_before_the_clock_is_advanced_ages_with_it(strict, monkeypatch):
+    monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
+    begin_transaction(strict).commit_transaction(PATIENCE_S)
+    strict.clock.advance(days=8)
+    strict.apply_retention()
+    assert not strict.records("t")
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("settings", [{}, {"group_initial_rebalance_delay_ms": 3000}])
+def test_a_first_rebalance_is_noted_only_if_strict_mode_has_chosen_its_delay(settings):
+    with LocalBroker(strict=True, offsets_topic_num_partitions=1, **settings) as broker:
+        broker.create_topic("t")
+        consumer = Consumer({"bootstrap.servers": broker.bootstrap_servers, "group.id": "g"})
+        consumer.subscribe(["t"])
+        eventually(lambda: consumer.poll(0.05) or consumer.assignment())
+        consumer.close()
+
+    assert ("delayed the first rebalance" in noted()) == (not settings)
+
+
+@pytest.mark.medium
 def test_the_kits_abort_is_not_held_after_a_failed_commit(strict, monkeypatch):
     monkeypatch.setattr(late_writes, "HOLD_S", LONG_S)
     producer = begin_transaction(strict)
@@ -405,8 +427,9 @@ def test_a_wrong_name_of_a_delay_is_refused(wrong, error):
 
 
 @pytest.mark.medium
-def test_only_a_member_of_an_empty_group_is_said_to_have_waited():
-    with LocalBroker(strict=True, group_initial_rebalance_delay_ms=1) as broker:
+def test_only_a_member_of_an_empty_group_is_said_to_have_waited(monkeypatch):
+    monkeypatch.setitem(strictness.TIMING, late_assignments.REBALANCE_DELAY, (Delay.FIRST_REBALANCE, 1))
+    with LocalBroker(strict=True) as broker:
         broker.create_topic("t")
         config = {"bootstrap.servers": broker.bootstrap_servers, "group.id": "g", "heartbeat.interval.ms": 50}
         members = []

@@ -19,6 +19,8 @@ class Clock(SystemClock):
         """``tests_now_ms`` reads the test's clock, and gives None if it can't."""
         self._tests_now_ms = tests_now_ms
         self._ahead_ms = 0
+        self.before_advance: Callable[[], None] = lambda: None
+        """Completes the writes that a strict broker holds back. They belong to the earlier time."""
 
     def now_ms(self) -> int:
         """Milliseconds since 1970."""
@@ -37,4 +39,6 @@ class Clock(SystemClock):
         by = datetime.timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
         if by < datetime.timedelta(0):
             raise ValueError("the broker's time only moves forward")
+
+        self.before_advance()
         self._ahead_ms += round(by.total_seconds() * 1000)

@@ -84,6 +84,8 @@ class Host:
         self.plan = FaultPlan()
         self.offset_lookups = OffsetLookups()
         self.strictness = strictness
+        strictness.given_settings |= self._given
+        clock.before_advance = strictness.markers.settle
         self.hasty_writes = HastyWrites(strictness.replication, strictness.delays)
         self.removed_members = RemovedMembers()
         self.plan.watchers += [

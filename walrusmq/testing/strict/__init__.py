@@ -1,7 +1,7 @@
 """Where a test broker is quicker or kinder than Kafka. A *strict* broker isn't, and any other one *remarks* on it.
 
-What Kafka does at times, a strict broker does every time, and for every request that could see it. It does nothing that
-Kafka can't.
+What Kafka does at times, a strict broker does after each change, and for every request that could see it. A delay has a
+fixed length, so a client on a busy machine may come too late to meet it. The broker does nothing that Kafka can't.
 
 - ``delays`` names each difference, and has its remedy.
 - ``strictness`` turns those names into settings and watchers of requests. The kit's own calls are exempt.

@@ -12,6 +12,9 @@ TOPIC_EXAMPLES = {
     "kafka-python": "docs/guides/strict-remedies.md#wait-for-topics-with-kafka-python",
     "aiokafka": "docs/guides/strict-remedies.md#wait-for-topics-with-aiokafka",
     "walrusmq": "docs/guides/strict-remedies.md#wait-for-topics-with-walrusmq",
+    "apache-kafka-java": "docs/guides/strict-remedies.md#wait-for-topics-in-java",
+    "kgo": "docs/guides/strict-remedies.md#wait-for-topics-in-go",
+    "kafkajs": "docs/guides/strict-remedies.md#wait-for-topics-in-javascript",
     ANY_LIBRARY: "docs/guides/strict-remedies.md#wait-for-topics",
 }
 RECORD_EXAMPLES = {

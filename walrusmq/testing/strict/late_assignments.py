@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Context
     from walrusmq.testing.faults.injection import Handler
 
+REBALANCE_DELAY = "group.initial.rebalance.delay.ms"
 JOIN_EPOCH = 0
 STARTING_S = 1.0
 """How long after a share group's first member others still have to wait for a second heartbeat."""
@@ -33,8 +34,9 @@ MAX_STARTED_TOPICS = 10_000
 class LateAssignments:
     """A `Watcher` for all nodes of a cluster."""
 
-    def __init__(self, delays: Container[Delay]) -> None:
+    def __init__(self, delays: Container[Delay], given_settings: Container[str]) -> None:
         self._delays = delays
+        self._given_settings = given_settings
         self._withheld: BoundedDict[tuple[str, str], Any] = BoundedDict(MAX_WAITING_MEMBERS)
         """The assignments by group and member."""
         self._started_s: BoundedDict[tuple[str, bytes], float] = BoundedDict(MAX_STARTED_TOPICS)
@@ -45,7 +47,7 @@ class LateAssignments:
             return serve(request, context)
 
         match api_name(request):
-            case "JoinGroup" if Delay.FIRST_REBALANCE in self._delays:
+            case "JoinGroup" if Delay.FIRST_REBALANCE in self._delays and not self._is_given(REBALANCE_DELAY, context):
                 _note_first_rebalance(request.group_id, context)
             case "ConsumerGroupHeartbeat":
                 return when_ready(serve(request, context), partial(self._note_heartbeats, request, context))
@@ -54,6 +56,11 @@ class LateAssignments:
             case "ShareGroupDescribe":
                 return when_ready(serve(request, context), self._without_withheld)
         return serve(request, context)
+
+    def _is_given(self, name: str, context: Context) -> bool:
+        """Whether the user has chosen a setting. It then wins over strict mode."""
+        settings = context.node.settings
+        return name in self._given_settings or name in settings.for_all_nodes or name in settings.for_this_node
 
     def _assign_late(self, request: Any, context: Context, response: Any) -> Any:
         if getattr(response, "error_code", True):
@@ -116,4 +123,4 @@ def _note_first_rebalance(name: str, context: Context) -> None:
     delay_ms = context.node.settings.group_initial_rebalance_delay_ms
     if delay_ms and not getattr(group, "members", None):
         wait = f"delayed the first rebalance of the group {quoted(name)} by {delay_ms / 1000:g} s"
-        note_effect(Delay.FIRST_REBALANCE, f"{wait} (group.initial.rebalance.delay.ms)", context)
+        note_effect(Delay.FIRST_REBALANCE, f"{wait} ({REBALANCE_DELAY})", context)

@@ -78,7 +78,8 @@ def note_effect(delay: Delay, text: str, context: Context) -> None:
 
 def library_in(context: Context) -> str:
     """The library of a request's client. Empty if the client doesn't tell."""
-    return library_of(context.client_id or "", context.connection.software)
+    client_id = context.client_id or ""
+    return library_of(client_id, context.connection.software) or ("kafkajs" if client_id == "kafkajs" else "")
 
 
 def quoted(name: str) -> str:

@@ -34,6 +34,8 @@ class Strictness:
     def __init__(self, delays: Set[Delay]) -> None:
         self.delays: set[Delay] = set()
         """The watchers keep this set, and look into it for each request."""
+        self.given_settings: set[str] = set()
+        """The names of those that the test, its project or its container gives. What they delay isn't our doing."""
         self.markers = Holds()
         self.replication = Holds()
         self._watchers: list[Watcher] = []
@@ -50,7 +52,8 @@ class Strictness:
 
             self._topics = LateMetadata(self.delays)
             markers = LateMarkers(self.markers, self.delays)
-            self._watchers = [seal_before_append, self._topics, LateAssignments(self.delays), markers]
+            assignments = LateAssignments(self.delays, self.given_settings)
+            self._watchers = [seal_before_append, self._topics, assignments, markers]
 
     @property
     def settings(self) -> dict[str, int]:
