@@ -246,6 +246,17 @@ async def test_originals_stand_in_for_rewrites_but_not_for_new_segments(tmp_path
         assert await node._stop.last_upload()._find_unrestorable() == ["t-0"]
 
 
+async def test_a_rewrite_is_uploaded_in_the_end_however_rare_snapshots_are(tmp_path, monkeypatch):
+    monkeypatch.setattr(rewrites, "LONGEST_DEFERRAL_MS", 50)
+    async with table_node(tmp_path, remote_snapshot_interval_ms=10**9) as node:
+        for values in ({"kept": bytes(rewrites.DEFERRED_BYTES), "changed": b"1"}, {"changed": b"2"}):
+            await write_segment(node, **values)
+            await compacted(node)
+
+        (partition,) = node.image.topics_by_name["t"].partitions
+        await until(lambda: partition.sealed[0].generation and partition.sealed[0].stored_key)
+
+
 async def test_a_last_upload_doesnt_wait_until_rewrites_are_due(tmp_path):
     large = bytes(rewrites.DEFERRED_BYTES)
     async with table_node(tmp_path, remote_snapshot_interval_ms=10**6) as node:
