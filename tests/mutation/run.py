@@ -1,174 +1,170 @@
-"""Makes mutmut's changes and omissions in the functions of ``targets.toml``, and prints those that no test notices.
+"""Makes mistakes in the source, and prints those that no test notices.
 
-    python tests/mutation/run.py GROUP [REGEX [TEST...]]
+    python tests/mutation/run.py GROUP [REGEX [TEST...]]     the functions and tests of a group in targets.toml
+    python tests/mutation/run.py all --seed 7                a sample of all source, with the rate for each folder
 
-mutmut's own runner copies the tree, and skips properties. This one changes no file: it collects the tests once, and
-forks for each mutant. The child swaps the function's code, and runs the tests that reach the changed line, the quickest
-first, until one fails. With a REGEX, only the mutants whose description matches are tried. Each TEST is a path for
-pytest, and they replace the group's own.
+mutmut's own runner copies the tree, and skips properties. This one changes no file. It collects the tests once, and
+runs them with probes, to learn which tests reach each mutant's line. Then it forks for each mutant. The child swaps the
+function's code, and runs those tests until one fails. Processes that a test starts get the probes and the mutant too.
 """
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import gc
-import inspect
 import json
 import os
-import random
 import re
 import signal
 import sys
-import textwrap
-import threading
+import tempfile
 import time
 import traceback
-from collections import Counter
+from collections import Counter, defaultdict
 from functools import partial
-from types import CodeType, FunctionType
+from pathlib import Path
 from typing import NamedTuple
 
-import libcst
+import changes
 import pytest
 from _pytest.runner import runtestprotocol
-from libcst.metadata import MetadataWrapper, PositionProvider
-from mutmut.mutation.mutators import mutation_operators
-from omissions import OMISSIONS
-from targets import GROUPS, TESTS, functions_in
+from mutants import sample_of_group, sample_of_source
+from targets import GROUPS, TESTS
 
-#: The other kinds change texts, or put None where it fails at once.
-KINDS = {"number", "name", "assignment.augmented", "operator.unary", "keyword", "operator", "if_expression", "omission"}
+ALL = "all"
 #: Which of its tests a group runs, unless it has ``marks``.
 QUICK_MARKS = "not slow and not soak and not gateway"
-#: The CPU time of the tests that one mutant gets, unless its group has ``budget_s``. A survivor's line says how many
-#: tests that were.
+#: The time of the tests that one mutant gets, unless its group has ``budget_s``. A survivor's line says how many tests
+#: that were.
 BUDGET_S = 2.0
-#: A group with more mutants than this gets a sample of them, always the same one.
-SAMPLE = int(os.environ.get("MUTANT_SAMPLE", "1000"))
+WHOLE_SOURCE = {"tests": [""], "marks": "not slow and not soak and not containers", "budget_s": 20.0, "sample": 120}
+#: A group with more mutants than this gets a sample of them.
+SAMPLE = 1000
 #: A test hangs if it takes three times as long as without the mutant, and this much more.
-SLACK_S = 2.0
+SLACK_S = 10.0
+CAUGHT = ("killed", "hung")
 
 
-class Mutant(NamedTuple):
-    function: FunctionType
-    source: str
-    lines: range
-    description: str
+class Test(NamedTuple):
+    item: pytest.Item
+    wall_s: float
+    probes: set[int]
 
 
-def nodes_in(node, statement):
-    """Each node with its statement, except in what only reports."""
-    if isinstance(node, libcst.Raise | libcst.Assert | libcst.Annotation | libcst.FormattedString):
-        return
-    statement = node if isinstance(node, libcst.BaseStatement) else statement
-    yield node, statement
-    for child in node.children:
-        yield from nodes_in(child, statement)
+def start_child(work, answer):
+    """Run ``work`` in a fork, which writes the result to a file. It also gets that file's folder."""
+    if pid := os.fork():
+        return pid
+
+    try:
+        os.setpgid(0, 0)
+        answer.write_text(json.dumps(work(answer.parent)))
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        os._exit(0)
 
 
-def mutants_of(function):
-    lines, first = inspect.getsourcelines(function)
-    wrapper = MetadataWrapper(libcst.parse_module(textwrap.dedent("".join(lines))))
-    module, places = wrapper.module, wrapper.resolve(PositionProvider)
-    for node, statement in nodes_in(module.body[0].body, None):
-        for node_type, kind, operator in (*mutation_operators, *OMISSIONS):
-            for changed in operator(node) if kind in KINDS and isinstance(node, node_type) else ():
-                place = places[node]
-                shown = (node.test, changed.test) if isinstance(node, libcst.If) else (node, changed)
-                old, new = (" ".join(module.code_for_node(each).split()) for each in shown)
-                last_line = places[node.test].end.line if isinstance(node, libcst.If) else place.end.line
-                yield Mutant(
-                    function,
-                    module.deep_replace(node, changed).code,
-                    range(first + places[statement].start.line - 1, first + last_line),
-                    f"{function.__qualname__}+{place.start.line - 1}:{place.start.column} {kind}: {old} -> {new}",
-                )
+def in_children(works, jobs):
+    """Yield the place and the result of each work, as they end. The result is None if the work hangs."""
+    waiting = list(enumerate(works))[::-1]
+    running = {}
+    while waiting or running:
+        while waiting and len(running) < jobs:
+            place, work = waiting.pop()
+            folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
+            running[start_child(work, Path(folder.name, "answer"))] = place, folder
+
+        pid, status = os.wait()
+        if pid in running:
+            with contextlib.suppress(ProcessLookupError):  # the brokers of a test that has failed or hung
+                os.killpg(pid, signal.SIGKILL)
+
+            place, folder = running.pop(pid)
+            with folder:
+                yield place, None if os.WIFSIGNALED(status) else json.loads(Path(folder.name, "answer").read_text())
 
 
 def in_child(work):
-    """What ``work`` returns in a fork, or None if it hangs."""
-    reading, writing = os.pipe()
-    if not (pid := os.fork()):
-        try:
-            os.setpgid(0, 0)
-            os.write(writing, json.dumps(work()).encode())
-        except BaseException:
-            traceback.print_exc()
-        finally:
-            os._exit(0)
-    os.close(writing)
-    with open(reading) as pipe:
-        answer = pipe.read()
-    was_stopped = os.WIFSIGNALED(os.waitpid(pid, 0)[1])
-    with contextlib.suppress(ProcessLookupError):  # the brokers of a test that has failed or hung
-        os.killpg(pid, signal.SIGKILL)
-    return None if was_stopped else json.loads(answer)
+    ((_, result),) = in_children([work], 1)
+    return result
 
 
-def passes(item, next_item):
-    return not any(report.failed for report in runtestprotocol(item, log=False, nextitem=next_item))
-
-
-def survey(items, functions):
-    """For each test: whether it passes, its CPU time, its duration, and the lines of the functions that it reaches."""
-    names = {(each.__code__.co_filename, each.__qualname__) for each in functions}
-    reached, is_watched, found = set(), {}, []
-
-    def on_line(frame, event, argument):
-        reached.add((frame.f_code.co_filename, frame.f_lineno))
-        return on_line
-
-    def on_call(frame, event, argument):
-        key = frame.f_code.co_filename, frame.f_code.co_qualname
-        if key not in is_watched:
-            is_watched[key] = (key[0], key[1].partition(".<locals>")[0]) in names
-        return on_line if is_watched[key] else None
-
+def run_each(items, folder):
+    """Yield whether each test passes, and its duration."""
+    items[0].config._tmp_path_factory._given_basetemp = folder / "tests"
     for item, next_item in zip(items, [*items[1:], None], strict=True):
-        reached.clear()
-        cpu_s, wall_s = time.process_time(), time.monotonic()
-        threading.settrace(on_call)
-        sys.settrace(on_call)
-        has_passed = passes(item, next_item)
-        sys.settrace(None)
-        found.append((has_passed, time.process_time() - cpu_s, time.monotonic() - wall_s, list(reached)))
+        began_s = time.monotonic()
+        has_passed = not any(report.failed for report in runtestprotocol(item, log=False, nextitem=next_item))
+        yield has_passed, time.monotonic() - began_s
+
+
+def survey(items, sources, probe_count, folder):
+    """For each test: whether it passes, its duration, and the probes that it reaches."""
+    probes = changes.apply(sources, folder, probe_count)
+    found = []
+    for has_passed, wall_s in run_each(items, folder):
+        found.append((has_passed, wall_s, [number for number, is_set in enumerate(probes[:]) if is_set]))
+        probes[:] = bytes(probe_count)
     return found
 
 
-def last_code_in(code):
-    return [each for each in code.co_consts if isinstance(each, CodeType)][-1]
+def first_failure(sources, tests, folder):
+    """The place of the first test that fails, or -1. The process ends if one hangs."""
+    changes.apply(sources, folder)
+    longest_s = max(test.wall_s for test in tests)  # any test may have to set up a shared fixture
+    results = run_each([test.item for test in tests], folder)
 
-
-def code_of(mutant):
-    """The new code needs the old one's free variables, even if it has lost its only ``super()``."""
-    source = mutant.source
-    if "__class__" in mutant.function.__code__.co_freevars:
-        source += "    if False: __class__\n"
-
-    in_class = "class Mutated:\n" + textwrap.indent(source, "    ")
-    return last_code_in(last_code_in(compile(in_class, "mutant", "exec")))
-
-
-def first_failure(mutant, tests, longest_s):
-    """The id of the first test that fails with the mutant, or an empty text.
-
-    Any test may have to set up a shared fixture, for which the longest one has paid in the survey.
-    """
-    mutant.function.__code__ = code_of(mutant)
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
-    for (item, wall_s), (next_item, _) in zip(tests, [*tests[1:], (None, 0)], strict=True):
-        signal.setitimer(signal.ITIMER_REAL, 3 * wall_s + longest_s + SLACK_S)
-        if not passes(item, next_item):
-            return item.nodeid
-    return ""
+    for place, test in enumerate(tests):
+        signal.setitimer(signal.ITIMER_REAL, 3 * test.wall_s + longest_s + SLACK_S)
+        has_passed, _ = next(results)
+        if not has_passed:
+            return place
+    return -1
+
+
+def try_mutant(mutant, tests, _):
+    """A failure counts only if the same tests pass without the mutant."""
+    while tests:
+        place = in_child(partial(first_failure, {mutant.function: mutant.source}, tests))
+        if place == -1:
+            break
+        if place is None:
+            return "hung" if in_child(partial(first_failure, {}, tests)) == -1 else "unclear"
+        if in_child(partial(first_failure, {}, tests[: place + 1])) == -1:
+            return "killed"
+        tests = tests[place + 1 :]
+    return "survived"
+
+
+def chosen_tests(mutant, reaching, budget_s):
+    """The tests of the mutant's own module and folder first, and then the quickest."""
+    *folders, module = mutant.function.__module__.split(".")[1:]
+
+    def order(test):
+        path = test.item.path.relative_to(TESTS)
+        shared = len(os.path.commonprefix([list(path.parts), folders]))
+        return -shared, path.stem != f"test_{module}", test.wall_s
+
+    chosen, spent_s = [], 0.0
+    for test in sorted(reaching, key=order):
+        if spent_s < budget_s:
+            chosen.append(test)
+            spent_s += test.wall_s
+    return chosen
 
 
 class Mutations:
     """A pytest plugin that tries the mutants, in place of running the tests once."""
 
-    def __init__(self, code, pattern, budget_s):
-        self._code, self._pattern, self._budget_s = code, pattern, budget_s
-        self.counts = Counter()
+    def __init__(self, draw_mutants, budget_s, jobs):
+        self._draw_mutants = draw_mutants
+        self._budget_s = budget_s
+        self._jobs = jobs
+        self.outcomes = defaultdict(Counter)
+        """By folder."""
 
     @pytest.hookimpl(trylast=True)
     def pytest_configure(self):
@@ -179,51 +175,82 @@ class Mutations:
 
     def pytest_runtestloop(self, session):
         assert not session.testsfailed, "a test file can't be collected"
-        functions = [each for module, names in self._code.items() for each in functions_in(module, names)]
-        mutants = [each for function in functions for each in mutants_of(function)]
-        mutants = [
-            mutants[at] for at in sorted(random.Random(1).sample(range(len(mutants)), min(SAMPLE, len(mutants))))
-        ]
+        mutants = self._draw_mutants()
+        probes = {place: number for number, place in enumerate({(each.function, each.line): 0 for each in mutants})}
         gc.collect()
         gc.freeze()
-        tests = []
-        surveyed = in_child(partial(survey, session.items, functions))
-        for item, (has_passed, cpu_s, wall_s, lines) in zip(session.items, surveyed, strict=True):
-            assert has_passed, f"{item.nodeid} fails without a mutant"
-            tests.append((item, cpu_s, wall_s, set(map(tuple, lines))))
-        longest_s = max(wall_s for _, _, wall_s, _ in tests)
-        kills = Counter()
-        for mutant in (each for each in mutants if re.search(self._pattern, each.description)):
-            lines = {(mutant.function.__code__.co_filename, line) for line in mutant.lines}
-            reaching = [test for test in tests if lines & test[3]]
-            reaching.sort(key=lambda test: test[1])
-            chosen, spent_s = [], 0.0
-            for item, cpu_s, wall_s, _ in reaching:
-                if spent_s < self._budget_s:
-                    chosen.append((item, wall_s))
-                    spent_s += cpu_s
-            chosen.sort(key=lambda test: -kills[mutant.function, test[0].nodeid])
-            killer = in_child(partial(first_failure, mutant, chosen, longest_s)) if chosen else ""
-            kills[mutant.function, killer] += 1
-            outcome = "hung" if killer is None else "killed" if killer else "survived"
-            self.counts[outcome] += 1
-            if not killer:
-                print(f"{outcome}: {mutant.description}  [{len(chosen)} of {len(reaching)} tests]", flush=True)
+
+        tests = list(self._survey(session.items, probes))
+        reaching = [[test for test in tests if probes[each.function, each.line] in test.probes] for each in mutants]
+        chosen = [chosen_tests(mutant, some, self._budget_s) for mutant, some in zip(mutants, reaching, strict=True)]
+
+        works = [partial(try_mutant, mutant, some) for mutant, some in zip(mutants, chosen, strict=True)]
+        for at, outcome in in_children(works, self._jobs):
+            self.outcomes[mutants[at].folder][outcome] += 1
+            if outcome != "killed":
+                counts = f"[{len(chosen[at])} of {len(reaching[at])} tests]"
+                print(f"{outcome}: {mutants[at].description}  {counts}", flush=True)
         return True
 
+    def _survey(self, items, probes):
+        numbers = defaultdict(dict)
+        for (function, line), number in probes.items():
+            numbers[function][line] = number
+        sources = {function: changes.with_probes(function, lines) for function, lines in numbers.items()}
 
-def main(group, pattern="", *tests):
-    target = GROUPS[group]
-    budget_s = float(os.environ.get("MUTANT_BUDGET_S", target.get("budget_s", BUDGET_S)))
-    mutations = Mutations(target["code"], pattern, budget_s)
+        files = defaultdict(list)
+        for item in items:
+            files[item.path].append(item)
 
+        parts = list(files.values())
+        for at, found in in_children([partial(survey, part, sources, len(probes)) for part in parts], self._jobs):
+            assert found is not None, f"{parts[at][0].path} has ended its process"
+            for item, (has_passed, wall_s, reached) in zip(parts[at], found, strict=True):
+                if has_passed:
+                    yield Test(item, wall_s, set(reached))
+                else:
+                    print(f"left out: {item.nodeid} fails without a mutant", flush=True)
+
+
+def print_rates(outcomes):
+    for folder, counts in [*sorted(outcomes.items()), ("in all", sum(outcomes.values(), Counter()))]:
+        caught = sum(counts[outcome] for outcome in CAUGHT)
+        print(f"{folder:28} {caught:4} of {counts.total():4} caught  {caught / max(counts.total(), 1):4.0%}")
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("group", choices=[ALL, *GROUPS], metavar="GROUP")
+    parser.add_argument("pattern", nargs="?", default="", metavar="REGEX", help="only mutants with such a description")
+    parser.add_argument("tests", nargs="*", metavar="TEST", help="paths for pytest, in place of the group's own")
+    parser.add_argument("--seed", type=int, default=1, help="chooses the sample of `all`")
+    parser.add_argument("--only", action="append", metavar="PACKAGE", help="a part of `all`, such as client.consumer")
+    parser.add_argument("--sample", type=int, help="how many mutants are tried")
+    parser.add_argument("--budget-s", type=float, help="the time of the tests that one mutant gets")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many tests run at once")
+    return parser.parse_args()
+
+
+def main():
+    arguments = parse_arguments()
+    target = GROUPS.get(arguments.group, WHOLE_SOURCE)
+    count = arguments.sample or target.get("sample", SAMPLE)
+
+    def draw_mutants():
+        if arguments.group == ALL:
+            mutants = sample_of_source(arguments.only or [""], count, arguments.seed)
+        else:
+            mutants = sample_of_group(target["code"], count)
+        return [each for each in mutants if re.search(arguments.pattern, each.description)]
+
+    mutations = Mutations(draw_mutants, arguments.budget_s or target.get("budget_s", BUDGET_S), arguments.jobs)
     options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", target.get("marks", QUICK_MARKS)]
-    paths = tests or [str(TESTS / each) for each in target["tests"]]
+    paths = arguments.tests or [str(TESTS / each) for each in target["tests"]]
 
     status = pytest.main([*options, *paths], [mutations])
-    print(f"{group}: {mutations.counts.total()} mutants, {dict(mutations.counts)}")
+    print_rates(mutations.outcomes)
     return status
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    sys.exit(main())
