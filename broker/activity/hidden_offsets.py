@@ -1,4 +1,4 @@
-"""Finds the offsets that consumers never see, of transaction markers and aborted records, to leave them out of lag.
+"""Finds the offsets that consumers never see, of markers, aborted records and empty batches, to leave them out of lag.
 
 Otherwise a consumer that has read everything would still show a lag. A consumer that is further behind has a real lag,
 in which a few markers hardly matter. Only batch headers are read, and each of them once.
@@ -16,7 +16,7 @@ from walrusmq.broker.handlers.context import Services
 from walrusmq.client.offsets.counting import MAX_COUNTED_OFFSETS
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
+from walrusmq.protocol.records.header import HEADER_BYTES, PLACED, BatchHeader, parse_header
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
@@ -55,7 +55,7 @@ class MarkerScan:
             with contextlib.closing(_batches(partition, files, stable - 1, 1)) as batches:
                 if (last := next(batches, None)) is None:
                     return False
-            self._has_transactions = last[0].is_transactional
+            self._has_transactions = last[0].is_transactional or last[0].base_sequence == PLACED
             self.scanned = start if self._has_transactions else stable
 
         self.scanned = max(self.scanned, start, stable - self._max_offsets)
@@ -138,7 +138,8 @@ def _batches(
                 header = parse_header(files.pread(records.handle.fd, HEADER_BYTES, records.position + at))
             else:
                 header = parse_header(records, at)
-            yield header, header.is_control or is_aborted(header, by_producer.get(header.producer_id, ()))
+            is_hidden = header.is_control or not header.record_count
+            yield header, is_hidden or is_aborted(header, by_producer.get(header.producer_id, ()))
             at += max(header.size_bytes, HEADER_BYTES)
     finally:
         if isinstance(records, FileRegion):

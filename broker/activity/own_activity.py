@@ -155,6 +155,8 @@ class OwnActivity:
         if (transactions := self._node.transactions.started) is not None:
             await self._add_transactions(described, transactions)
             await self._add_hidden_offsets(described, led)
+        elif copied := [partition for partition in led if partition.log.unused_offsets]:
+            await self._add_hidden_offsets(described, copied)
         async for partitions in self._slicer.each(batches(led, PARTITIONS_PER_STEP)):
             _add_partitions(described.partitions, partitions)
 

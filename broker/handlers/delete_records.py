@@ -56,7 +56,9 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
         result = DeleteRecordsPartitionResult(partition_index=index, low_watermark=NO_OFFSET)
         results[name, index] = result
         try:
-            moves[name, index] = _plan(node, name, index, requested[name][index])
+            moves[name, index] = _plan(
+                node, name, index, requested[name][index], overrides_policy=request.overrides_policy
+            )
         except KafkaError as error:
             result.error_code = error.code
 
@@ -81,7 +83,7 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
     )
 
 
-def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
+def _plan(node: Services, name: str, index: int, offset: int, *, overrides_policy: bool) -> _Move:
     """The partition's new start offset.
 
     Raises InvalidTopic, PolicyViolation, OffsetOutOfRange, and the errors of `LedPartitions.find`.
@@ -89,7 +91,7 @@ def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
     partition = node.led.find(name, index, NO_EPOCH)
     if is_internal(name):
         raise InvalidTopic(f"records of {name} belong to the broker and can't be deleted")
-    if partition.config.is_only_compacted:
+    if partition.config.is_only_compacted and not overrides_policy:
         raise PolicyViolation(f"{name} has cleanup.policy compact: only compaction removes its records")
     if offset == ALL:
         offset = partition.high_watermark

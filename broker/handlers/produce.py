@@ -9,6 +9,8 @@ A request has one batch for each partition, and each batch has an outcome of its
 The response goes out when every batch has its outcome, or when the request times out (`PendingProduce`). With acks=0
 there is no response, and an error closes the connection. A connection's batches reach a partition in the order sent.
 
+A *placed* batch names its own offsets (see `PLACED`). Its sender needs the right ALTER on the topic.
+
 The dispatcher calls `produce`, or `produce_in_slices` for a long request. After `produce`, it calls
 `produce_fast_path_of`, so that further single-batch requests for the same topic skip decoding and this module.
 
@@ -24,7 +26,7 @@ from itertools import islice
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.needs import WRITE, each_topic, on_transactional_id
+from walrusmq.broker.handlers.guards.needs import ALTER, TOPIC, WRITE, each_topic, on_transactional_id
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
 from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finish_response, refuse_unread
@@ -63,13 +65,14 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.protocol.records.header import codec_in
+from walrusmq.protocol.records.header import codec_in, is_placed, parse_header
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
 from walrusmq.segments.leader.queued_batches import QueuedBatch
+from walrusmq.segments.leader.transaction_admission import PLACER, Origin
 from walrusmq.segments.leader.validation import Appended
 
 #: From this version on topics have ids and no names (KIP-516).
@@ -262,12 +265,21 @@ class PendingProduce:
     def append(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse) -> None:
         """Append the batch, and record the outcome in ``part``. Raises a KafkaError if it is refused immediately."""
         size = len(batch)
-        done = partial(self._dequeued, partition, size, part)
-        appended = self._appends.append(partition, batch, done, self._context.connection.sender, self._origin)
+        origin, unused = self._admit_placed(partition.topic, batch) if is_placed(batch) else (self._origin, 0)
+
+        done = partial(self._dequeued, partition, size, unused, part)
+        appended = self._appends.append(partition, batch, done, self._context.connection.sender, origin)
         if isinstance(appended, QueuedBatch):
             self._waits[id(part)] = part, appended
         else:
-            self._appended(partition, appended, size, part)
+            self._appended(partition, appended, size, unused, part)
+
+    def _admit_placed(self, topic: str, batch: memoryview) -> tuple[Origin, int]:
+        """Check the right to place a batch. Returns its origin, and how many of its offsets have no record."""
+        self._context.access.require(ALTER, TOPIC, topic)
+
+        header = parse_header(batch)
+        return PLACER, header.last_offset_delta + 1 - header.record_count
 
     def has_forwarded(self, partition: Partition) -> bool:
         """Whether an earlier batch of this connection is still on its way to the partition."""
@@ -292,23 +304,28 @@ class PendingProduce:
         """Send the batch to its leader. The batch counts towards its connection's memory until the leader answers."""
         node = self._context.node
         connection = self._context.connection
+        topic = node.image.topics[topic_id].name
         try:
-            batch = memoryview(
-                bytes(check_request_rules(data.records, node.image.topics[topic_id].name, self._context))
-            )
+            batch = memoryview(bytes(check_request_rules(data.records, topic, self._context)))
+            origin, unused = self._admit_placed(topic, batch) if is_placed(batch) else (self._origin, 0)
         except KafkaError as refused:
             fail(part, refused, -1)
             return
 
-        done = partial(self._forwarded, topic_id, batch, part)
-        queued = QueuedBatch(batch, done, connection.sender, self._origin)
+        done = partial(self._forwarded, topic_id, batch, unused, part)
+        queued = QueuedBatch(batch, done, connection.sender, origin)
         connection.memory.kept_bytes += len(batch) + BATCH_OVERHEAD_BYTES
         node.metrics.forwarded["Produce",] += 1
         self._waits[id(part)] = part, queued
         node.led.batch_forwarder.forward((topic_id, data.index), queued)
 
     def _forwarded(
-        self, topic_id: bytes, batch: memoryview, part: PartitionProduceResponse, outcome: Appended | KafkaError
+        self,
+        topic_id: bytes,
+        batch: memoryview,
+        unused: int,
+        part: PartitionProduceResponse,
+        outcome: Appended | KafkaError,
     ) -> None:
         """Handle the outcome of a forwarded batch."""
         memory = self._context.connection.memory
@@ -325,7 +342,7 @@ class PendingProduce:
         if isinstance(outcome, KafkaError):
             self._report_refusal(part, outcome, log_start_offset)
         else:
-            self._record_offsets(outcome, size, part, log_start_offset)
+            self._record_offsets(outcome, size, unused, part, log_start_offset)
             if not self._context.is_gateway:
                 self._has_moved |= count_forwarded(self._context, size) or is_idempotent(batch)
         self._finish_if_done()
@@ -352,7 +369,12 @@ class PendingProduce:
         return deferred
 
     def _dequeued(
-        self, partition: Partition, size: int, part: PartitionProduceResponse, outcome: Appended | KafkaError
+        self,
+        partition: Partition,
+        size: int,
+        unused: int,
+        part: PartitionProduceResponse,
+        outcome: Appended | KafkaError,
     ) -> None:
         """Handle the outcome of a queued batch."""
         if self._waits.pop(id(part), None) is None:
@@ -360,7 +382,7 @@ class PendingProduce:
         if isinstance(outcome, KafkaError):
             self._report_refusal(part, outcome, partition.log_start_offset)
         else:
-            self._appended(partition, outcome, size, part)
+            self._appended(partition, outcome, size, unused, part)
             self._has_moved |= partition.is_gone and count_forwarded(self._context, size)
             if self._acks == 0:
                 self._stop_waiting_for_syncs()
@@ -374,19 +396,21 @@ class PendingProduce:
             self._deferred.when_done(self._close_after_error)
             queued.resolve(NO_RESPONSE)
 
-    def _appended(self, partition: Partition, appended: Appended, size: int, part: PartitionProduceResponse) -> None:
-        self._record_offsets(appended, size, part, partition.log_start_offset)
+    def _appended(
+        self, partition: Partition, appended: Appended, size: int, unused: int, part: PartitionProduceResponse
+    ) -> None:
+        self._record_offsets(appended, size, unused, part, partition.log_start_offset)
         if not (appended.acknowledged or (self._acks == 1 and self._context.node.settings.answers_acks_1_alone)):
             self._waits[id(part)] = part, None
             partition.when_acknowledged(appended.end_offset, partial(self._acknowledged, partition, part))
 
     def _record_offsets(
-        self, appended: Appended, size: int, part: PartitionProduceResponse, log_start_offset: int
+        self, appended: Appended, size: int, unused: int, part: PartitionProduceResponse, log_start_offset: int
     ) -> None:
         part.base_offset, end_offset, part.log_append_time_ms, _ = appended
         part.log_start_offset = log_start_offset
         metrics = self._context.node.metrics
-        metrics.entries_appended += end_offset - part.base_offset
+        metrics.entries_appended += end_offset - part.base_offset - unused
         metrics.bytes_appended += size
 
     def _acknowledged(self, partition: Partition, part: PartitionProduceResponse, error: KafkaError | None) -> None:

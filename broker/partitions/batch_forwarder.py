@@ -53,7 +53,7 @@ from walrusmq.runtime.timing.backoff import doubling_pauses_s
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.preparation import RecordsWithoutKey, TimestampsOutOfRange
 from walrusmq.segments.leader.queued_batches import BatchToForward, QueuedBatch
-from walrusmq.segments.leader.transaction_admission import MARKER, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import MARKER, PLACER, Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.producers import REFUSAL_MS, comes_after
 
@@ -544,7 +544,9 @@ def _build_part(kind: type[WirePart], part: _Part) -> WirePart:
 def _message(waiting: QueuedBatch) -> HandedOverBatch:
     origin = waiting.origin
     message = HandedOverBatch(sender=waiting.sender, records=bytes(waiting.batch), is_marker=origin is MARKER)
-    if origin is not None and origin is not MARKER:
+    if origin is PLACER:
+        message.may_be_placed = True
+    elif origin is not None and origin is not MARKER:
         sent = message.origin = BatchOrigin(
             transactional_id=origin.transactional_id, adds_partition=origin.adds_partition
         )
@@ -556,6 +558,8 @@ def _message(waiting: QueuedBatch) -> HandedOverBatch:
 def origin_of(message: HandedOverBatch) -> Origin | None:
     """The origin that a batch had on the node that has forwarded it."""
     sent = message.origin
+    if message.may_be_placed:
+        return PLACER
     if sent is None:
         return MARKER if message.is_marker else None
     ticket = Ticket(sent.producer_id, sent.producer_epoch, sent.number, sent.expires_ms) if sent.number >= 0 else None

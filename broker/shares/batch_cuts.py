@@ -5,6 +5,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable
+from typing import TypeVar
 
 from walrusmq.protocol.errors import InvalidRecord, KafkaError
 from walrusmq.protocol.records.compression import Codec
@@ -24,6 +25,17 @@ RECORDS_PER_FETCH = 4000
 MAX_KEPT_BYTES = 1 << 25
 #: The memory for a kept batch without its records.
 BATCH_BYTES = 2000
+#: A batch with more unused offsets is *sparse*. Its gaps are skipped, since they would take many fetches.
+MAX_UNUSED_OFFSETS = 4000
+#: The limit on the records of a sparse batch that one fetch gets. Each may need a run of its own.
+MAX_SPARSE_RECORDS = 200
+
+T = TypeVar("T")
+
+
+def is_sparse(header: BatchHeader) -> bool:
+    """Whether a batch has so many offsets without a record that it pays to find them."""
+    return header.last_offset_delta - header.record_count >= MAX_UNUSED_OFFSETS
 
 
 class _Unpacked:
@@ -48,17 +60,46 @@ class _Unpacked:
         starts = self._starts
         last_delta = last_offset - header.base_offset
 
-        looks_left = RECORDS_PER_FETCH
-        while starts[-1] < len(self._records) and (not deltas or deltas[-1] < last_delta):
-            if not looks_left:
-                return None
-            self._parse_next()
-            looks_left -= 1
+        if not self._parse_to(last_delta):
+            return None
 
         first = bisect_left(deltas, first_offset - header.base_offset)
         end = bisect_right(deltas, last_delta)
         records = self._records[starts[first] : starts[end]]
         return bytes(pack(header._replace(record_count=end - first), records, Codec.NONE)) if records else None
+
+    def find_offsets(self, first_offset: int) -> list[int]:
+        """The offsets of the next few records. The batch's end follows the last. Raises InvalidRecord.
+
+        The list is empty if reaching them takes more than `RECORDS_PER_FETCH` steps.
+        """
+        base_offset = self._header.base_offset
+        if not self._parse_to(first_offset - base_offset):
+            return []
+
+        first = bisect_left(self._deltas, first_offset - base_offset)
+        while len(self._deltas) < first + MAX_SPARSE_RECORDS and not self._is_all_parsed:
+            self._parse_next()
+
+        offsets = [base_offset + delta for delta in self._deltas[first : first + MAX_SPARSE_RECORDS]]
+        return offsets if len(offsets) == MAX_SPARSE_RECORDS else [*offsets, self._header.last_offset + 1]
+
+    @property
+    def _is_all_parsed(self) -> bool:
+        return self._starts[-1] >= len(self._records)
+
+    def _parse_to(self, delta: int) -> bool:
+        """Parse up to the first record at or after an offset delta. Returns False if that takes too many steps."""
+        deltas = self._deltas
+        starts = self._starts
+        looks_left = RECORDS_PER_FETCH
+
+        while starts[-1] < len(self._records) and (not deltas or deltas[-1] < delta):
+            if not looks_left:
+                return False
+            self._parse_next()
+            looks_left -= 1
+        return True
 
     def _parse_next(self) -> None:
         """Find the next record's offset and end. Its headers aren't parsed, since there may be very many."""
@@ -95,7 +136,20 @@ class BatchCuts:
         A batch that can't be parsed is sent whole too, so that the client reports what is wrong with it.
         """
         is_small = header.size_bytes < MIN_BYTES and header.record_count < MIN_RECORDS
-        if is_small or header.size_bytes > MAX_BYTES or 2 * (last + 1 - first) > header.record_count:
+        if is_small or (2 * (last + 1 - first) > header.record_count and not is_sparse(header)):
+            return None
+        return self._use(partition_key, header, read, lambda unpacked: unpacked.cut(first, last))
+
+    def find_offsets(
+        self, partition_key: Hashable, header: BatchHeader, read: Callable[[], bytes], first: int
+    ) -> list[int]:
+        """See `_Unpacked.find_offsets`. The list is also empty for a batch that is too large, or can't be parsed."""
+        return self._use(partition_key, header, read, lambda unpacked: unpacked.find_offsets(first)) or []
+
+    def _use(
+        self, partition_key: Hashable, header: BatchHeader, read: Callable[[], bytes], work: Callable[[_Unpacked], T]
+    ) -> T | None:
+        if header.size_bytes > MAX_BYTES:
             return None
 
         key = partition_key, header.base_offset, header.crc
@@ -103,7 +157,7 @@ class BatchCuts:
             if key not in self._kept:
                 self._kept[key] = _Unpacked(read())
             unpacked = self._kept.use(key)
-            return None if unpacked is None else unpacked.cut(first, last)
+            return None if unpacked is None else work(unpacked)
         except KafkaError:
             self._kept[key] = None
             return None

@@ -14,7 +14,7 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from walrusmq.broker.shares.batch_cuts import BatchCuts
+from walrusmq.broker.shares.batch_cuts import BatchCuts, is_sparse
 from walrusmq.broker.shares.share_partition import SharePartition
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
@@ -106,7 +106,7 @@ class Reader:
         records = piece.records
         acquired = []
         try:
-            walk = _walk(partition, piece, offset, state, limits)
+            walk = _walk(partition, piece, offset, state, limits, self._cuts)
             if walk.holes:
                 state.skip(walk.holes)
             if walk.ends:
@@ -178,7 +178,9 @@ class Reader:
             self.forget(next(iter(self._kept)))
 
 
-def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits) -> _Walk:
+def _walk(
+    partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits, cuts: BatchCuts
+) -> _Walk:
     """Scan the batch headers, starting at ``offset``, up to the fetch's limits. Raises CorruptLog, OSError."""
     walk = _Walk()
     reach = state.reach(limits.max_records)
@@ -205,6 +207,15 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
             break
 
         is_hole = header.attributes & CONTROL or not header.record_count or (aborts and _is_aborted(header, aborts))
+        offsets = []
+        if not is_hole and is_sparse(header):
+            if ends:  # it gets an answer of its own, so that a fetch unpacks only one batch
+                break
+            read = partial(_bytes_between, partition, piece.records, at, at + batch_bytes)
+            offsets = cuts.find_offsets((partition.topic_id, partition.index), header, read, offset)
+        if offsets:
+            return _walk_sparse(header, at, offset, offsets, min(limits.max_records, max(1, window_end - offset)))
+
         hole_end = end if is_hole else first
         if hole_end > covered:
             holes.append((covered, hole_end))
@@ -224,6 +235,18 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
         piece.resume = max(offset, ends[-2] if len(ends) > 1 else 0), positions[-2]
         piece.end_offset = max(piece.end_offset, covered if position == len(piece.records) else covered + 1)
     return walk
+
+
+def _walk_sparse(header: BatchHeader, position: int, start: int, offsets: list[int], max_records: int) -> _Walk:
+    """Cover one batch from ``start`` on, up to ``max_records`` of the ``offsets`` that `find_offsets` has found."""
+    holes = []
+    for offset in offsets[:max_records]:
+        if offset > start:
+            holes.append((start, offset))
+        start = offset + 1
+
+    end = min(start, header.last_offset + 1)
+    return _Walk([end], [position, position + header.size_bytes], [header], holes)
 
 
 def _headers(partition: Partition, piece: _Piece, offset: int) -> Iterable[tuple[int, BatchHeader]]:

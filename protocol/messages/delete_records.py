@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 
 
@@ -28,6 +29,8 @@ class DeleteRecordsRequest(Request["DeleteRecordsResponse"]):
 
     topics: list[DeleteRecordsTopic] = field(Array(DeleteRecordsTopic), "0+")
     timeout_ms: int = field(Int32, "0+")
+    overrides_policy: bool = field(Bool, "2+", tag=FIRST_OWN_TAG)
+    """Also delete from a topic that is only compacted, so that a copy can begin where its source does."""
 
 
 @struct

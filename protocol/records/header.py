@@ -43,6 +43,14 @@ DELETE_HORIZON = 0x40
 LAST_CODEC = 4
 MAX_SEQUENCE = 2**31 - 1
 
+PLACED = -2
+"""The base sequence of a *placed* batch, an extension for ``walrusmq copy --keep-offsets``.
+
+Such a batch names its own first offset, and is stored only if the log ends there. It may have gaps or no records, as
+after compaction. It has no producer. In a Produce request, its base offset is the bitwise complement of its first
+offset. That is never 0, so Kafka and older nodes refuse the batch, and never give it other offsets.
+"""
+
 MAX_RECORDS = 1_000_000
 """The limit on records per batch: the maximum of librdkafka's `batch.num.messages`."""
 MAX_RECORDS_PER_PACKED_BYTE = 8
@@ -53,6 +61,8 @@ Records can't compress to nothing, since each has a distinct offset delta. zstd 
 MAX_REREAD_BYTES = 1 << 21
 """Above this size, updating a batch's checksum after a header change is cheaper than recomputing it."""
 
+_NEGATIVE = 0x80
+"""The lowest first byte of a negative number."""
 _HEADER = Struct(">qiibIhiqqqhii")
 _CRC = Struct(">I")
 _ATTRIBUTES = Struct(">h")
@@ -144,6 +154,15 @@ def codec_in(batch: memoryview) -> int | None:
     return batch[CODEC_AT] & CODEC_MASK if len(batch) > CODEC_AT else None
 
 
+def is_placed(batch: memoryview) -> bool:
+    """Whether an unvalidated batch of a Produce request asks to be `PLACED`."""
+    if len(batch) < HEADER_BYTES or batch[0] < _NEGATIVE:
+        return False
+
+    header = parse_header(batch)
+    return header.base_sequence == PLACED and header.producer_id == -1 and not header.is_transactional
+
+
 def check_batch(batch: memoryview) -> BatchHeader:
     """Like `check_fields`, which the hot path uses, but returns the header with named fields."""
     return _new_tuple(BatchHeader, check_fields(batch))
@@ -155,7 +174,7 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
     The order of the checks and the error codes are Kafka's (4.4, Produce 3 to 13): CorruptMessage for a wrong checksum,
     magic or length; UnsupportedCompressionType; InvalidRecord for everything else, such as a control batch, a base
     offset other than 0, a count that doesn't fit the offsets or the bytes. Only the MessageTooLarge for more than
-    MAX_RECORDS is ours. The caller must refuse zstd before Produce 7.
+    MAX_RECORDS is ours. The caller must refuse zstd before Produce 7, and must check the rights for a `PLACED` batch.
     """
     size = len(batch)
     if size < HEADER_BYTES:
@@ -165,7 +184,7 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
     base_offset, length, _, magic, crc, attributes, last_delta, _, _, producer_id, _, sequence, count = fields
     if magic != CURRENT_MAGIC or length != size - LOG_OVERHEAD_BYTES:
         raise refusal(batch)
-    if base_offset:
+    if base_offset and not is_placed(batch):
         raise InvalidRecord(f"a producer's batch must begin at offset 0, not {base_offset}")
     if crc32c(batch[CRC_COVERS_FROM:]) != crc:
         raise CorruptMessage("the record batch doesn't match its checksum")
@@ -176,7 +195,10 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
         raise InvalidRecord(f"producer {producer_id} sent sequence number {sequence}")
 
     if count <= 0 or count != last_delta + 1:
-        raise InvalidRecord(f"a batch of {count} records with offsets 0 to {last_delta}")
+        if base_offset and not count and last_delta >= 0 and size == HEADER_BYTES and not attributes:
+            return fields
+        if not (base_offset and 0 < count <= last_delta):
+            raise InvalidRecord(f"a batch of {count} records with offsets 0 to {last_delta}")
     if attributes & CODEC_MASK:
         if count > (size - HEADER_BYTES) * MAX_RECORDS_PER_PACKED_BYTE:
             raise InvalidRecord(f"{size - HEADER_BYTES} bytes that can't be {count} compressed records")

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.protocol.records.header import TRANSACTIONAL, BatchHeader
+from walrusmq.protocol.records.header import PLACED, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.disk.whole_files import write_exactly
@@ -273,6 +273,8 @@ class FollowerLog:
                         marker = self._track_transaction(read(header.size_bytes, position), header)
                     producers.observe(header, now_ms, marker)
                 log.advance(header.size_bytes, header.last_offset_delta + 1, header.max_timestamp)
+                if header.base_sequence == PLACED:
+                    log.count_unused(header)
                 log.indexes.offsets.add_bytes(read(header.size_bytes, position))
         except CorruptLog as corruption:
             log.undo_write()

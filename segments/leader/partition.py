@@ -36,6 +36,7 @@ from walrusmq.protocol.records.header import (
     CONTROL,
     HEADER_BYTES,
     MAX_SEQUENCE,
+    PLACED,
     TRANSACTIONAL,
     parse_header,
 )
@@ -318,6 +319,8 @@ class Partition(ReadablePartition):
                 self._track_transaction(batch, producer_id, epoch, produced, now_ms, sender)
             else:
                 self.producers.record(producer_id, epoch, produced, now_ms, sender)
+        elif sequence == PLACED:
+            log.count_unused(parse_header(batch))
 
         # The producer state is updated first, because a checkpoint that begins here takes a snapshot of it.
         thresholds = self.thresholds

@@ -64,9 +64,9 @@ def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
     """Whether a batch's records must be checked, or recompressed, before it is appended."""
     if config.is_reserved:
         return False  # the node's own batches need no preparation
-    if config.checks_each_record:
-        return True
-    return config.codec is not None and codec_in(batch) not in (None, config.codec)
+    if config.checks_each_record or (config.codec is not None and codec_in(batch) not in (None, config.codec)):
+        return len(batch) != HEADER_BYTES  # without records, the append's own checks say all
+    return False
 
 
 def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:

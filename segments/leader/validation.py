@@ -32,7 +32,7 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.markers import read_marker
 from walrusmq.segments.leader.preparation import time_to_check
-from walrusmq.segments.leader.transaction_admission import MARKER, Origin, check_ticket, is_late
+from walrusmq.segments.leader.transaction_admission import MARKER, PLACER, Origin, check_ticket, is_late
 from walrusmq.segments.lease import ENDLESS, Lease
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
@@ -40,6 +40,10 @@ from walrusmq.segments.log.producers import ProducerBatch, Producers
 from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import StoreResources
+
+
+class MayNotPlace(InvalidRecord):
+    """Nobody has checked that the sender of a placed batch has the right to place it. Nothing was written."""
 
 
 @final
@@ -105,9 +109,11 @@ def validate(
     size = len(batch)
     if size > partition.max_message_bytes:
         raise MessageTooLarge(f"a batch of {size} bytes: {partition} accepts at most {partition.max_message_bytes}")
-    _, length, _, _, _, attributes, last_delta, base_timestamp, max_timestamp, producer_id, epoch, sequence, _ = (
+    place, length, _, _, _, attributes, last_delta, base_timestamp, max_timestamp, producer_id, epoch, sequence, _ = (
         parse_header(batch) if is_checked else check_fields(batch)
     )
+    if place:
+        _check_place(partition, ~place, origin)
 
     append_time_ms = -1
     if partition.uses_log_append_time:
@@ -139,6 +145,16 @@ def validate(
 
     pack_place(batch, 0, partition.log.end_offset, length, partition.leader_epoch)
     return size, last_delta + 1, max_timestamp, append_time_ms, producer_id, epoch, sequence
+
+
+def _check_place(partition: Destination, first_offset: int, origin: Origin | None) -> None:
+    """Refuse a placed batch unless it begins at the log's end. So a repeated or late one is never stored."""
+    if origin is not PLACER:
+        raise MayNotPlace(f"a producer's batch must begin at offset 0, not {~first_offset}")
+    if first_offset != partition.log.end_offset:
+        raise OutOfOrderSequenceNumber(
+            f"a batch for offset {first_offset}, but {partition} ends at {partition.log.end_offset}"
+        )
 
 
 def _check_transactional(

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from threading import Lock
 
+from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.runtime.disk.files import Buffer, Files
 from walrusmq.runtime.disk.watched_files import record_failed_append, unwatched
 from walrusmq.segments.log.abort_files import write_aborts
@@ -63,6 +64,8 @@ class OpenLog:
         "synced_offset",
         "synced_position",
         "transactions",
+        "unsynced_unused",
+        "unused_offsets",
         "unwritten_producers",
     )
 
@@ -83,6 +86,10 @@ class OpenLog:
         """The offset that the next batch gets."""
         self.position = 0
         """Where the next batch goes."""
+        self.unused_offsets = 0
+        """How many offsets placed batches have left without a record since this log was opened. Metrics omit them."""
+        self.unsynced_unused = 0
+        """Those of them that the metrics of syncs have yet to omit."""
 
         self.synced_offset = segment.first_offset
         self.synced_position = 0
@@ -232,6 +239,12 @@ class OpenLog:
             indexes.max_timestamp = max_timestamp
         self.position = position + size
         self.end_offset = offset + entries
+
+    def count_unused(self, header: BatchHeader) -> None:
+        """Count the offsets of a placed batch that have no record."""
+        unused = header.last_offset_delta + 1 - header.record_count
+        self.unused_offsets += unused
+        self.unsynced_unused += unused
 
     def sync(self, fd: int) -> None:
         """Sync the file, unless a sync has failed before. Runs on a thread. Raises OSError, and sets `sync_error`.

@@ -377,11 +377,22 @@ def _report_starts(starts: list[_Start], are_kept: bool) -> None:
 def _count(recent: RecentSyncs, finished: list[LogSync], journal_s: float) -> None:
     """Count the syncs of a round. This must come before their callbacks, which advance each log's `synced_offset`."""
     if journal_s and finished:
-        recent.add(journal_s, sum({sync.log: sync.end_offset - sync.log.synced_offset for sync in finished}.values()))
+        recent.add(journal_s, sum(map(_count_records, {sync.log: sync for sync in finished}.values())))
         return
     for sync in finished:
         if sync.seconds:
-            recent.add(sync.seconds, sync.end_offset - sync.log.synced_offset)
+            recent.add(sync.seconds, _count_records(sync))
+
+
+def _count_records(sync: LogSync) -> int:
+    log = sync.log
+    offsets = sync.end_offset - log.synced_offset
+    if not log.unsynced_unused or offsets <= 0:
+        return offsets
+
+    unused = min(offsets, log.unsynced_unused)
+    log.unsynced_unused -= unused
+    return offsets - unused
 
 
 Acknowledged = Callable[[KafkaError | None], None]

@@ -29,6 +29,7 @@ from walrusmq.protocol.messages.produce import (
 from walrusmq.protocol.schema import schema_of
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.transaction_admission import NeedsTicket, Origin
+from walrusmq.segments.leader.validation import MayNotPlace
 from walrusmq.segments.log.producers import EarlierBatchesPending
 
 #: The bytes after the batch in a flexible version: no tagged fields in partition, topic and request.
@@ -199,8 +200,8 @@ class ProduceFastPath:
             base_offset, end_offset, log_append_time_ms, is_acknowledged = partition.append_fields(
                 prepared, self._now_ms(), self._sender, with_ticket or self._origin
             )
-        except (InvalidTimestamp, EarlierBatchesPending):
-            return None  # the slow path reports errors per record, and can wait for earlier batches or a ticket
+        except (InvalidTimestamp, EarlierBatchesPending, MayNotPlace):
+            return None  # the slow path reports errors per record, can wait for earlier batches, and checks rights
         except NeedsTicket:
             origin = with_ticket or self._origin
             if origin is None or origin.adds_partition:  # then the coordinator has to store the partition first

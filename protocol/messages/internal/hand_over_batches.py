@@ -29,6 +29,8 @@ class HandedOverBatch:
     records: bytes = field(Bytes, "0+")
     is_marker: bool = field(Bool, "0+", tag=0)
     origin: BatchOrigin | None = field(BatchOrigin, "0+", tag=1, nullable="0+", default=None)
+    may_be_placed: bool = field(Bool, "0+", tag=2)
+    """Whether the node has found that the sender may place the batch. Older nodes ignore this, and refuse the batch."""
 
 
 @struct

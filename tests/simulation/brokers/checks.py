@@ -149,6 +149,8 @@ class Checks:
 
     def promise(self, record: Sent, offset: int, how: str) -> None:
         """A record was acknowledged, read or sealed at this offset."""
+        if record.placed_at not in (None, offset):
+            self.fail(KEEPS_OFFSET, f"{record} was placed at {record.placed_at}, and is {how} at {offset}")
         if record.is_forfeit or record.offset == offset:
             return
         promised, what = self._promised(record.where), f"{record} is {how} at {record.where} offset {offset}"

@@ -103,7 +103,10 @@ class Producer(Client):
         else:
             statistics.acknowledged += 1
             self.note(f"{record}: offset {part.base_offset} from node {node_id}")
-            self.checks.promise(record, part.base_offset, "acknowledged")
+            self._acknowledged(record, part)
+
+    def _acknowledged(self, record: Sent, part: Any) -> None:
+        self.checks.promise(record, part.base_offset, "acknowledged")
 
 
 def _part(response: Any) -> Any:

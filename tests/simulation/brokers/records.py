@@ -45,6 +45,8 @@ class Sent:
     transaction: Transaction | None = None
     offset: int | None = None
     """Set once the record is promised: acknowledged, shown to a consumer, or sealed."""
+    placed_at: int | None = None
+    """The only offset that the record may get, if its batch names one."""
     refusal: int = 0
     """The error code with which a node declared the record not written, or 0."""
     written: set[int] = field(default_factory=set)

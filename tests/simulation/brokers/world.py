@@ -29,6 +29,7 @@ from simulation.brokers.faults import APPEND, COMMAND, USUAL_DELAY_S, Faults
 from simulation.brokers.full_disks import fill_in_some_seeds
 from simulation.brokers.machine import INTERNAL_PORT, Machine
 from simulation.brokers.pauses import pause_in_some_seeds
+from simulation.brokers.placers import placers_of
 from simulation.brokers.plan import Plan, draw_plan
 from simulation.brokers.process import Process, Running
 from simulation.brokers.racks import RackReaders
@@ -295,6 +296,7 @@ class BrokerWorld:
             slow_turmoil(self)
             return
         roll_back_in_some_seeds(self)
+        self._writers += placers_of(self)
         self.start_clients()
         self.rack_readers.start()
         self.queue.start()
