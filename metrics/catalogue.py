@@ -186,7 +186,7 @@ HELD_SEGMENTS = Metric(
     "walrus_held_segments", Kind.GAUGE, "Replicas of open and sealed segments on this node.", ("state",)
 )
 HELD_ENTRIES = Metric(
-    "walrus_held_entries", Kind.GAUGE, "Entries in this node's replicas of open and sealed segments.", ("state",)
+    "walrus_held_entries", Kind.GAUGE, "Offsets in this node's replicas of open and sealed segments.", ("state",)
 )
 HELD_BYTES = Metric(
     "walrus_held_bytes", Kind.GAUGE, "Disk used by this node's replicas of open and sealed segments.", ("state",)

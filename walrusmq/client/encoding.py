@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from walrusmq.protocol.records.batch import Headers
+from walrusmq.protocol.records.batch import NO_TIMESTAMP, Headers
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
+from walrusmq.protocol.records.header import HEADER_BYTES, PLACED, BatchHeader
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.protocol.records.varints import varint
@@ -81,7 +81,36 @@ def encode_batch(
         base_sequence=sequence,
         record_count=count,
     )
+    return _pack_smaller(header, body, codec)
 
+
+def encode_placed_batch(records: Unsent, codec: Codec, offsets: list[int], span: range) -> bytearray:
+    """Encode a `PLACED` batch that covers ``span``, with its records at ``offsets``. They may have no run."""
+    header = BatchHeader(
+        base_offset=~span.start,
+        batch_length=0,
+        partition_leader_epoch=-1,
+        magic=CURRENT_MAGIC,
+        crc=0,
+        attributes=0,
+        last_offset_delta=len(span) - 1,
+        base_timestamp=records[0] if records else NO_TIMESTAMP,
+        max_timestamp=max(records[::FIELDS], default=NO_TIMESTAMP),
+        producer_id=-1,
+        producer_epoch=-1,
+        base_sequence=PLACED,
+        record_count=len(offsets),
+    )
+    if not offsets:
+        return pack(header, b"", Codec.NONE)
+
+    first = span.start
+    is_dense = offsets[-1] - first < len(offsets)
+    numbers = None if is_dense else [_VARINTS[offset - first] for offset in offsets]
+    return _pack_smaller(header, _encode_columns(records, numbers), codec)
+
+
+def _pack_smaller(header: BatchHeader, body: bytes, codec: Codec) -> bytearray:
     packed = pack(header, body, codec)
     if codec != Codec.NONE and len(packed) >= HEADER_BYTES + len(body):
         return pack(header, body, Codec.NONE)
@@ -148,11 +177,11 @@ def _encode_records(records: Unsent) -> tuple[bytes, int]:
     return b"".join(parts), number
 
 
-def _encode_columns(records: Unsent) -> bytes:
-    """Encode records that have no run among them, numbered from 0."""
+def _encode_columns(records: Unsent, numbers: list[bytes] | None = None) -> bytes:
+    """Encode records that have no run among them, with these encoded numbers, or numbered from 0."""
     timestamps, keys, values, headers = (records[field::FIELDS] for field in range(FIELDS))
     times = {timestamp: b"\0" + varint(timestamp - timestamps[0]) for timestamp in set(timestamps)}
-    numbers = [*SHORT_VARINTS[: len(keys)], *map(varint, range(TWO_BYTE_NUMBERS, len(keys)))]
+    numbers = numbers or [*SHORT_VARINTS[: len(keys)], *map(varint, range(TWO_BYTE_NUMBERS, len(keys)))]
     columns = map(times.__getitem__, timestamps), numbers, *_with_lengths(keys), *_with_lengths(values), headers
     lengths, bodies = _with_lengths(list(map(b"".join, zip(*columns, strict=True))))
     parts = lengths + bodies

@@ -166,13 +166,13 @@ export class Strip {
     const chain = this.topic.chains[this.index], segment = chain.sealed.find(each => each[0] === id) ?? chain.open
     const [, holder, first, end, bytes] = segment, copies = copiesOf(chain, segment, this.repairs)
     const those = state => copies.filter(copy => copy.state === state), on = state => those(state).map(copy => copy.node)
-    const offsets = end > first ? `, offsets ${first.toLocaleString("en")} to ${(end - 1).toLocaleString("en")}` : ""
+    const offsets = end > first ? `, from ${first.toLocaleString("en")} to ${(end - 1).toLocaleString("en")}` : ""
     const kind = segment !== chain.open ? "sealed" : chain.hasLeader ? `open, led by node ${holder}` : "open, without a leader"
     const missing = those("missing").length
     const places = [...on("live").length ? [`on ${nodes(on("live"))}`] : [], ...on("stored").map(() => "in the object store")]
     return [
       `${this.topic.name}/${this.index}, segment ${id}: ${kind}, ${places.join(", and ") || "on no live node"}.`,
-      `${plural(end - first, "record")}, ${size(bytes)}${offsets}.`,
+      `${plural(end - first, "offset")}, ${size(bytes)}${offsets}.`,
       ...on("away").map(node => `Node ${node} ${isLive(node) ? "is no longer in sync" : "has a copy, but is down"}.`),
       ...those("copying").map(({ node, source, share }) => `Node ${node} has copied ${Math.floor(100 * share)}%${source === STORE ? " from the object store" : source < 0 ? "" : ` from node ${source}`}.`),
       ...missing ? [missing > 1 ? `${missing} copies are missing.` : "1 copy is missing."] : [],

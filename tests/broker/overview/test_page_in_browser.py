@@ -68,7 +68,7 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
         page.focus(".strip")
         page.keyboard.press("ArrowLeft")
         page.keyboard.press("ArrowLeft")
-        see("#facts", "orders/0, segment 1: sealed, on nodes 1, 2 and 3. 1 record,")
+        see("#facts", "orders/0, segment 1: sealed, on nodes 1, 2 and 3. 1 offset,")
         assert page.inner_text(".segment:not(.open)") == leader
         assert page.locator(".copies .live").count() == 6
 

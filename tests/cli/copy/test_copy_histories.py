@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from support.processes.copying import SMALL, commit, committed, delete_records, killed_at, read
+from support.processes.copying import SMALL, bounds, commit, committed, delete_records, killed_at, read
 from support.seeds import seeds
 
 from walrusmq.blocking import Admin, Producer
@@ -23,12 +23,13 @@ KEYS = "abcdef"
 class History:
     """One topic on a source and a target. Each value is unique, so it tells which source offset it had."""
 
-    def __init__(self, stack: ExitStack, chance: random.Random, *, is_compacted: bool) -> None:
+    def __init__(self, stack: ExitStack, chance: random.Random, *, is_compacted: bool, keeps_offsets: bool) -> None:
         self.source, self.target = (stack.enter_context(Broker(**SMALL)) for _ in range(2))
         self.there, self.here = self.source.bootstrap_servers, self.target.bootstrap_servers
         self.producer = stack.enter_context(Producer(self.there, transactional_id="x"))
         self.admin = stack.enter_context(Admin(self.there))
         self.chance, self.is_compacted = chance, is_compacted
+        self.options = ["--keep-offsets"] if keeps_offsets else []
         self.offsets: dict[bytes, int] = {}
         self.commits: dict[str, int] = {}
         self.sent = self.start = self.successes = 0
@@ -84,7 +85,7 @@ class History:
             self.copy()
 
     def copy(self) -> None:
-        if main(["copy", "t", "--from", self.there, "--to", self.here]) == 0:
+        if main(["copy", "t", "--from", self.there, "--to", self.here, *self.options]) == 0:
             self.successes += 1
             self.check(read(self.there, "t"), read(self.here, "t", "read_uncommitted"))
             return
@@ -93,6 +94,10 @@ class History:
             admin.delete_topic("t")
 
     def check(self, theirs: list[Any], ours: list[Any]) -> None:
+        if self.options:
+            assert all(self.offsets[each.value] == each.offset for each in ours if each.value and each.key != b"filler")
+            assert bounds(self.here, "t") == bounds(self.there, "t")
+            assert {group: committed(self.here, group) for group in self.commits} == self.commits
         if self.is_compacted:
             assert table(ours) == table(theirs)
             theirs = [each for each in theirs if table(theirs).get(each.key) == each.value]
@@ -123,13 +128,16 @@ def table(records: list[Any]) -> dict[bytes, bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2, 300))
-def test_after_each_exit_with_0_records_and_positions_are_equal(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("keeps_offsets", [False, True])
+def test_after_each_exit_with_0_records_and_positions_are_equal(
+    seed: int, keeps_offsets: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(partitions, "MAX_BATCH_RECORDS", 3)
     monkeypatch.setattr(journal, "MAX_BOOKMARKS", 2)
     monkeypatch.setattr(journal, "TAKEOVER_S", 0)
     chance = random.Random(seed)
     with ExitStack() as stack:
-        history = History(stack, chance, is_compacted=bool(seed % 2))
+        history = History(stack, chance, is_compacted=bool(seed % 2), keeps_offsets=keeps_offsets)
         steps = [history.write, history.transact, history.commit, history.copy, history.clean_source] * 2
         for _ in range(STEPS):
             step = chance.choice([*steps, history.clean_target, history.interrupt, history.interrupt])

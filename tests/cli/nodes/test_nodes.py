@@ -70,7 +70,7 @@ def test_the_table_has_a_row_per_node_and_dashes_for_unknown_values(
     assert main(["nodes", *ANY]) == 0
     out, err = capsys.readouterr()
     assert out.splitlines() == [
-        "ID  ROLE        STATE    HEARD    CLIENTS  NODES  VERSION  LEADS  RECORDS  DISK     COPIES  SHARE  RACK",
+        "ID  ROLE        STATE    HEARD    CLIENTS  NODES  VERSION  LEADS  OFFSETS  DISK     COPIES  SHARE  RACK",
         "1   controller  live     0.1 s    h:1      i:2    0.1.0    3      1000     1.5 KiB  12      100%   a",
         "2   voter       dead     123.5 s  [::1]:3  i:4    0.1.0    0      -        -        -       -      -",
         "3   learner     joining  -        -        i:5    -        -      -        -        -       -      -",

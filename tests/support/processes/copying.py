@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from support.nodes.embedded import produce
+from support.wire.reading import only_partition
 
 from walrusmq import client
 from walrusmq.blocking import Admin
@@ -35,6 +37,25 @@ def assert_same(source: str, target: str, topic: str) -> None:
     expected = [each._replace(offset=0) for each in read(source, topic)]
     assert expected
     assert [each._replace(offset=0) for each in read(target, topic, "read_uncommitted")] == expected
+
+
+def bounds(servers: str, topic: str) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
+    """The partitions' first offsets, and their ends."""
+    with Admin(servers) as admin:
+        return admin.find_offsets(topic, "earliest"), admin.find_offsets(topic, "latest")
+
+
+def assert_same_offsets(source: str, target: str, topic: str) -> None:
+    """Like `assert_same`, with the offsets of the records and of the partitions' bounds."""
+    assert read(target, topic, "read_uncommitted") == read(source, topic)
+    assert bounds(target, topic) == bounds(source, topic)
+
+
+def place(servers: str, topic: str, *batches: bytes) -> None:
+    """Store placed batches in partition 0 of a single node."""
+    with Admin(servers) as admin:
+        for batch in batches:
+            assert not only_partition(admin.ask(produce(topic, batch), leader=(topic, 0), version=9)).error_code
 
 
 def fill_with_gaps(servers: str, topic: str, rounds: int, size: int = 2) -> None:
@@ -75,11 +96,11 @@ def delete_records(servers: str, topic: str, offset: int) -> None:
 @contextlib.contextmanager
 def killed_at(write: int, *, arrives: bool = True) -> Iterator[list[bytearray]]:
     """End the command at its nth write of records or of progress. Yields a list that receives that batch."""
-    produce, left, last = Side.produce, [write], []
+    send, left, last = Side.produce, [write], []
 
     async def fatal(side: Side, where: TopicPartition, batch: bytearray) -> int:
         left[0] -= 1
-        offset = await produce(side, where, batch) if left[0] > 0 or (arrives and left[0] == 0) else -1
+        offset = await send(side, where, batch) if left[0] > 0 or (arrives and left[0] == 0) else -1
         if left[0] <= 0:
             last.append(batch)
             raise Killed

@@ -4,6 +4,7 @@
 - `sides` sends the requests to the source and to the target.
 - `topics` creates the target's topics, with their settings.
 - `partitions` copies the records of a partition, and finds out how far an earlier run got.
+- `kept_offsets` does that for ``--keep-offsets``, after the checks in `requirements`. `starts` moves first offsets.
 - `keys` finds keys whose tombstones the source has removed before they could be copied.
 - `waypoints` say which source offset each copied record had. `journal` keeps them in a topic of the target.
 - `groups` translates committed offsets.

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 EXAMPLES = """
     walrusmq copy orders --from kafka:9092             # into the cluster on this machine
     walrusmq copy --all --from kafka:9092 --follow     # keep up until Ctrl-C
+    walrusmq copy --all --from kafka:9092 --keep-offsets
     walrusmq copy orders --to kafka:9093 --to-command-config client.properties
     walrusmq copy --from-registry http://registry:8081 --to-registry http://localhost:8081
 """
@@ -35,6 +36,12 @@ NAMES_SCHEMAS_TOPIC = re.compile(r"(?<![\w.-])_schemas\b", re.ASCII)
 @named_cluster_options("from", "source")
 @named_cluster_options("to", "target")
 @click.option("-f", "--follow", is_flag=True, help="Keep copying new records and offsets until Ctrl-C.")
+@click.option(
+    "--keep-offsets",
+    is_flag=True,
+    help="Give each record its offset on the source, or fail. The target must be WalrusMQ. Records that the source "
+    "deletes are deleted there too.",
+)
 @click.option(
     "-g", "--group", "groups", multiple=True, metavar="NAME", help="Copy only this group's offsets. May be repeated."
 )
@@ -56,6 +63,7 @@ async def copy(
     topics: tuple[str, ...],
     is_all: bool,
     follow: bool,
+    keep_offsets: bool,
     groups: tuple[str, ...],
     no_groups: bool,
     replicas: int | None,
@@ -94,7 +102,9 @@ async def copy(
     source = Side("source", "from", source_servers)
     target = Side("target", "to", target_servers)
     names = () if no_groups else set(groups) or None
-    transfer = Transfer(source, target, topics, names, replicas or CLUSTER_DEFAULT, progress)
+    transfer = Transfer(
+        source, target, topics, names, replicas or CLUSTER_DEFAULT, progress, keeps_offsets=keep_offsets
+    )
 
     try:
         if schemas:  # Copy schemas first, so that no record arrives whose schema id means another schema on the target.

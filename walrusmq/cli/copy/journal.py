@@ -210,7 +210,9 @@ class Journal:
         searches = dict[Key, list[_Search]]()
         for key, source_offset in places:
             chain = self.chains[key]
-            if source_offset >= chain.last.source_offset or chain.last.number == 0:
+            if chain.last.keeps_offsets:
+                found[key, source_offset] = source_offset
+            elif source_offset >= chain.last.source_offset or chain.last.number == 0:
                 found[key, source_offset] = chain.last.target_offset + chain.last.count_before(source_offset)
             else:
                 searches.setdefault(key, []).append(_Search(source_offset, *chain.where_to_look(source_offset)))

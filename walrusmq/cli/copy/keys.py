@@ -28,8 +28,13 @@ Compaction may remove a key's record before we read it, in favour of a record be
 """
 
 
-async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int) -> AsyncIterator[list[bytes]]:
-    """Yield the keys that have a value on the target but no record on the source, in lists that fit in memory."""
+async def deleted_keys(
+    source: Side, target: Side, topic: TopicPair, number: int, start: int = 0
+) -> AsyncIterator[list[bytes]]:
+    """Yield the keys that have a value on the target but no record on the source, in lists that fit in memory.
+
+    The target's records before the offset ``start`` are left out.
+    """
     where = TopicPartition(topic.name, number)
     pending = [(1, 0)]
 
@@ -37,7 +42,7 @@ async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int
         parts, part = pending.pop()
         live: set[bytes] = set()
         size_bytes = 0
-        async for key, has_value in _keys(target, where, topic.target_id):
+        async for key, has_value in _keys(target, where, topic.target_id, start):
             if not has_value:
                 live.discard(key)
             elif key not in live and _hash_part(key, parts) == part:
@@ -51,7 +56,7 @@ async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int
                 size_bytes = sum(len(kept) + KEY_OVERHEAD_BYTES for kept in live)
 
         if live:
-            async for key, _ in _keys(source, where, topic.source_id):
+            async for key, _ in _keys(source, where, topic.source_id, 0):
                 live.discard(key)
             yield sorted(live)
 
@@ -60,9 +65,8 @@ def _hash_part(key: bytes, parts: int) -> int:
     return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest()) % parts if parts > 1 else 0
 
 
-async def _keys(side: Side, where: TopicPartition, topic_id: bytes) -> AsyncIterator[tuple[bytes, bool]]:
-    """Each record's key, and whether it has a value."""
-    position = 0
+async def _keys(side: Side, where: TopicPartition, topic_id: bytes, position: int) -> AsyncIterator[tuple[bytes, bool]]:
+    """The key of each record from an offset on, and whether it has a value."""
     catch_ups = 0
     while catch_ups <= MAX_CATCH_UPS:
         start = max(position, (await side.offsets([where], EARLIEST, READ_COMMITTED))[where])

@@ -25,6 +25,7 @@ from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
@@ -280,18 +281,24 @@ class PartitionCopy:
                 if code in TOO_LARGE and len(offsets) > 1:
                     await self._write_halves(offsets, records, codec)
                     return
-                if not (error.is_retriable or code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER):
-                    raise self._explain_refusal(error, offsets[0]) from error
                 problem = error
 
-            await self._target.call(backoff.wait(f"writing to {self.where}", problem))
-            await self.check_target()
+            await self._recover(problem, backoff, offsets[0])
 
             position = self.position
             done = sum(offset < position for offset in offsets)
             offsets = offsets[done:]
             records = records[done * FIELDS :]
             self._progress.add(self.where, done, position)
+
+    async def _recover(self, error: ClientError | None, backoff: RequestBackoff, offset: int) -> None:
+        """After a failed write of this source offset, pause and ask the target what it has. Or raise Failed."""
+        is_misplaced = isinstance(error, BrokerError) and error.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        if error is not None and not (error.is_retriable or is_misplaced):
+            raise self._explain_refusal(error, offset) from error
+
+        await self._target.call(backoff.wait(f"writing to {self.where}", error))
+        await self.check_target()
 
     def _explain_refusal(self, error: ClientError, offset: int) -> Failed:
         failure = SideFailed(self._target, error)
@@ -353,10 +360,7 @@ class PartitionCopy:
             if header.producer_id == self._waypoint.producer_id:
                 await self._count(header)
             elif header.record_count:
-                raise Failed(
-                    f"{self.where} on the target has records that this copy didn't write, from offset "
-                    f"{header.base_offset} on: stop its producers, and {START_AGAIN}"
-                )
+                raise self._foreign(header.base_offset)
 
         if (
             end - self._waypoint.target_offset <= self._waypoint.room
@@ -388,6 +392,12 @@ class PartitionCopy:
                 self._written, min(MAX_BATCH_RECORDS, self._waypoint.room - self._written)
             )
             await self._add_waypoint(planned, target_offset=offset)
+
+    def _foreign(self, offset: int) -> Failed:
+        return Failed(
+            f"{self.where} on the target has records that this copy didn't write, from offset {offset} on: stop its "
+            f"producers, and {START_AGAIN}"
+        )
 
     def _lost(self) -> Failed:
         return Failed(f"{self.where} on the target has lost records that were copied: {START_AGAIN}")

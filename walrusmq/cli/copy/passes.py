@@ -6,11 +6,13 @@ import asyncio
 import contextlib
 from collections.abc import Collection, Mapping
 
-from walrusmq.cli.copy import journal
+from walrusmq.cli.copy import journal, requirements
 from walrusmq.cli.copy.groups import Groups, Offsets
+from walrusmq.cli.copy.kept_offsets import PlacingCopy
 from walrusmq.cli.copy.partitions import SPOILT, START_AGAIN, PartitionCopy, spoilt_in_words
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import Side, SideFailed, for_each
+from walrusmq.cli.copy.starts import follow_starts, reach_starts
 from walrusmq.cli.copy.topics import (
     RetentionPolicy,
     TopicPair,
@@ -18,7 +20,7 @@ from walrusmq.cli.copy.topics import (
     copy_settings,
     create_or_grow_topic,
 )
-from walrusmq.cli.copy.waypoints import Waypoint
+from walrusmq.cli.copy.waypoints import KEPT_OFFSETS, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import TopicDescription
 from walrusmq.client.admin.offset_queries import find_gaps
@@ -58,6 +60,8 @@ class Transfer:
         groups: Collection[str] | None,
         replicas: int,
         progress: CopyProgress,
+        *,
+        keeps_offsets: bool = False,
     ) -> None:
         self.topics: dict[str, TopicPair] = {}
         self.left_out = {journal.TOPIC}
@@ -69,6 +73,8 @@ class Transfer:
         self._names = topics
         self._replicas = replicas
         self._progress = progress
+        self._keeps_offsets = keeps_offsets
+        self._comparing = asyncio.Lock()
         self._journal = journal.Journal(target)
         self.groups = Groups(groups, source, target, self._journal, progress)
         self._copies: dict[TopicPartition, PartitionCopy] = {}
@@ -88,6 +94,9 @@ class Transfer:
             ours = await self._target_topics()
             if all(name in ours and ours[name].topic_id == topic.topic_id for name, topic in theirs.items()):
                 raise Failed(f"the source and the target are the same cluster, {self._cluster_id}")
+        if self._keeps_offsets:
+            await requirements.check_nodes(self._target)
+
         await self._journal.open()
         await self._prepare_topics()
         await self._copy_records()
@@ -129,7 +138,7 @@ class Transfer:
             if all(ends[where] <= copy.position for where, copy in self._copies.items()):
                 break
 
-        await for_each(self._copies.values(), PartitionCopy.finish)
+        await for_each(self._copies.values(), lambda copy: copy.finish())
         await self._name_missing()
         await self.groups.name_active(self._copies, offsets)
 
@@ -203,8 +212,12 @@ class Transfer:
         await self._prepare_topics()
         offsets = await self.groups.read(self._copies)  # first, so that the records before them get copied
         await self._copy_records()
+        await follow_starts(self._placing_copies(), self._source, self._target, self._progress)
         await self.groups.write(offsets, self._copies)
         return offsets
+
+    def _placing_copies(self) -> list[PlacingCopy]:
+        return [copy for copy in self._copies.values() if isinstance(copy, PlacingCopy)]
 
     async def _copy_records(self) -> None:
         copies = self._copies
@@ -212,8 +225,9 @@ class Transfer:
 
         arrived = await self._target.offsets(copies, LATEST, READ_UNCOMMITTED)
         unsure = [copy for where, copy in copies.items() if arrived[where] != copy.target_end]
-        await for_each(unsure, PartitionCopy.check_target)
+        await for_each(unsure, lambda copy: copy.check_target())
 
+        await reach_starts(self._placing_copies(), self._progress)
         for copy in copies.values():
             copy.compare_offsets()
 
@@ -228,10 +242,13 @@ class Transfer:
         self._progress.begin({where: (*span, gaps.get(where, ())) for where, span in ranges.items()})
         try:
             await for_each(ends, lambda where: copies[where].copy_to(ends[where]))
+            self._progress.end()
+            await self._check_keys()
         finally:
             self._progress.end()
 
-        unchecked = [copy for copy in copies.values() if copy.has_unchecked_keys]
+    async def _check_keys(self) -> None:
+        unchecked = [copy for copy in self._copies.values() if copy.has_unchecked_keys]
         policies = await self._retention_policies({copy.where.topic for copy in unchecked})
         for copy in unchecked:  # one at a time, since a check holds a partition's keys in memory
             await copy.check_keys(is_compacted=any(policy.is_compacted for policy in policies[copy.where.topic]))
@@ -283,17 +300,34 @@ class Transfer:
         await for_each(
             [topic for topic in new if topic.name in ours], lambda topic: self._check(topic, ours[topic.name])
         )
+        if new and self._keeps_offsets:
+            await self._check_offsets(new, ours)
         if new:
             await self._journal.create(self._replicas)
         await for_each(new, lambda topic: self._set_up(topic, ours.get(topic.name)))
         await for_each(self._copies.values(), self._take_over)
+
+    async def _check_offsets(self, topics: list[TopicDescription], existing: Mapping[str, TopicDescription]) -> None:
+        """Raise Failed unless the target can give these topics' records their offsets."""
+        ends = {TopicPartition(topic.name, at): 0 for topic in topics for at in range(len(topic.partitions))}
+        unmarked = []
+        for topic in topics:
+            if (ours := existing.get(topic.name)) is not None:
+                present = [TopicPartition(topic.name, at) for at in range(len(ours.partitions))]
+                ends |= await self._target.offsets(present, LATEST, READ_UNCOMMITTED)
+                pair = TopicPair(topic.name, topic.topic_id, ours.topic_id)
+                unmarked += self._find_unmarked_partitions(pair, len(present))
+
+        for where, start in (await self._source.offsets(unmarked, EARLIEST, READ_COMMITTED)).items():
+            requirements.check_start(where, ends[where], start)
+        await requirements.check_gaps(self._source, ends)
 
     async def _take_over(self, copy: PartitionCopy) -> None:
         if await copy.take_over():
             self._alone_at_s = clocks.steady_s() + journal.TAKEOVER_S
 
     def _origin(self, topic: TopicDescription) -> str:
-        return f"{self._cluster_id}/{topic.topic_id.hex()}"
+        return f"{self._cluster_id}/{topic.topic_id.hex()}{KEPT_OFFSETS if self._keeps_offsets else ''}"
 
     def _find_unmarked_partitions(self, pair: TopicPair, partitions: int) -> list[TopicPartition]:
         return [TopicPartition(pair.name, at) for at in range(partitions) if pair.key(at) not in self._journal.chains]
@@ -305,6 +339,12 @@ class Transfer:
             chain = self._journal.chains.get(pair.key(number))
             if chain is not None and chain.last.origin == SPOILT:
                 raise Failed(spoilt_in_words(TopicPartition(topic.name, number)))
+            if chain is not None and chain.last.keeps_offsets != self._keeps_offsets:
+                how, change = ("without", "leave out") if self._keeps_offsets else ("with", "add")
+                raise Failed(
+                    f"{topic.name} on the target was copied {how} --keep-offsets: {change} that option, "
+                    f"or {START_AGAIN}"
+                )
             if chain is not None and chain.last.origin != self._origin(topic):
                 raise Failed(
                     f"{topic.name} on the target was copied from another cluster, or from an earlier topic of that "
@@ -340,6 +380,8 @@ class Transfer:
             self._journal.claim(pair.key(number))
 
         for where in unmarked:
+            if self._keeps_offsets:
+                requirements.check_start(where, ends[where], starts[where])
             if self._producer_id is None:
                 self._producer_id = await self._target.new_producer_id()
             key = pair.key(where.partition)
@@ -359,5 +401,6 @@ class Transfer:
 
         self.topics[name] = pair
         for number in range(partitions):
-            copy = PartitionCopy(pair, number, self._source, self._target, self._journal, self._progress)
+            parts = pair, number, self._source, self._target, self._journal, self._progress
+            copy = PlacingCopy(*parts, self._comparing) if self._keeps_offsets else PartitionCopy(*parts)
             self._copies.setdefault(copy.where, copy)

@@ -17,8 +17,9 @@ LINE_EVERY_S = 5.0
 MAX_NOTES = 10_000
 """How many distinct messages are remembered in order to suppress repeats. Further messages are still printed."""
 OWN_OFFSETS = (
-    "Groups are adjusted. A program that stores its own offsets, as Spark and Flink do in a checkpoint, would skip "
-    "records: let it finish on the source, and start it afresh at the target's end offsets"
+    "groups are adjusted, but a program that stores its own offsets, as Spark and Flink do in a checkpoint, would skip "
+    "records. If the target is WalrusMQ, delete the topic there, and copy it with --keep-offsets. Otherwise let that "
+    "program finish on the source, and start it afresh at the target's end offsets"
 )
 
 
@@ -36,9 +37,14 @@ class CopyProgress:
         self._total = self._done = 0
         self._began_s = self._told_s = clocks.steady_s()
         self._status = ""
+        self._label = ""
 
-    def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]]) -> None:
-        """Begin a pass. ``ranges`` has each partition's first source offset, its end, and the gaps in between."""
+    def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]], label: str = "") -> None:
+        """Begin a pass. ``ranges`` has each partition's first source offset, its end, and the gaps in between.
+
+        A ``label`` is shown in place of the number of copied records.
+        """
+        self._label = label
         self._left = dict(ranges)
         self._total = sum(count_between(*span) for span in ranges.values())
         self._done = 0
@@ -53,10 +59,10 @@ class CopyProgress:
         now_s = clocks.steady_s()
         copied = counted(self.records.total(), "record")
         if BAR.is_wanted:
-            BAR.show(copied, self._done, self._total)
+            BAR.show(self._label or copied, self._done, self._total)
         elif now_s - max(self._told_s, self._began_s) > LINE_EVERY_S:
             self._told_s = now_s
-            self.say(f"{self._done / max(self._total, 1):.0%}: {copied} copied")
+            self.say(f"{self._done / max(self._total, 1):.0%}: {self._label or f'{copied} copied'}")
 
     def end(self) -> None:
         """Remove the bar."""

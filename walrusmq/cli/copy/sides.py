@@ -26,6 +26,7 @@ from walrusmq.client.offsets.lookups import find_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -130,6 +131,20 @@ class Side(Admin):
             check(result.error_code, what, result.error_message)
         return int(result.base_offset)
 
+    async def delete_before(self, where: TopicPartition, offset: int) -> None:
+        """Make a partition of WalrusMQ begin at an offset, even if it is compacted."""
+        wanted = DeleteRecordsPartition(partition_index=where.partition, offset=offset)
+        topic = DeleteRecordsTopic(name=where.topic, partitions=[wanted])
+        request = DeleteRecordsRequest(topics=[topic], timeout_ms=TIMEOUT_MS // 3, overrides_policy=True)
+        what = f"making {where} begin at offset {offset}, which needs the right Delete"
+
+        async def attempt() -> None:
+            async with self._leader(where) as leader:
+                response = await self._cluster.ask_node(leader, request)
+                check(the_one(the_one(response.topics, what).partitions, what).error_code, what)
+
+        await self.retried(what, attempt)
+
     @contextlib.asynccontextmanager
     async def _leader(self, where: TopicPartition) -> AsyncIterator[int]:
         try:
@@ -191,15 +206,17 @@ class Side(Admin):
             raise SideFailed(self, Unreadable(*where, parse_header(batch).base_offset, str(error))) from error
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]]) -> None:
-    """Work on `MAX_AT_ONCE` items at a time. The first error stops all."""
+async def for_each(
+    items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]], at_once: int = MAX_AT_ONCE
+) -> None:
+    """Work on several items at a time. The first error stops all."""
     left = iter(items)
 
     async def worker() -> None:
         for item in left:
             await work(item)
 
-    workers = [asyncio.create_task(worker()) for _ in range(MAX_AT_ONCE)]
+    workers = [asyncio.create_task(worker()) for _ in range(at_once)]
     try:
         await asyncio.gather(*workers)
     finally:

@@ -12,6 +12,9 @@ FORMAT = 1
 MAX_RECORDS = 100_000
 """The most records that one waypoint covers. This bounds the work of resuming, which scans from the last waypoint."""
 
+KEPT_OFFSETS = "/kept-offsets"
+"""Ends the `Waypoint.origin` of a copy that keeps offsets. Older versions then refuse that topic, but no other."""
+
 Key = tuple[str, str, int]
 """A partition of the target: its topic's name and id, and its number."""
 
@@ -51,6 +54,11 @@ class Waypoint:
     """
     hole: tuple[int, ...] = ()
     """The latest range that the source deleted before it was copied: (source start, source end, target offset)."""
+
+    @property
+    def keeps_offsets(self) -> bool:
+        """Whether each record has its source offset on the target. Such a waypoint plans nothing."""
+        return self.origin.endswith(KEPT_OFFSETS)
 
     def encode(self) -> bytes:
         """The value of its record in the journal."""

@@ -39,7 +39,7 @@ HEADINGS = (
     "NODES",
     "VERSION",
     "LEADS",
-    "RECORDS",
+    "OFFSETS",
     "DISK",
     "COPIES",
     "SHARE",
@@ -56,7 +56,7 @@ async def nodes(bootstrap: Servers, as_json: bool) -> None:
     \b
     HEARD             the time since the node's last heartbeat
     LEADS             the open segments that it leads
-    RECORDS and DISK  the size of all its copies of segments
+    OFFSETS and DISK  the size of all its copies of segments
     COPIES            how many segments it has a copy of
     SHARE             its part of all open segments, as a leader or a follower
 

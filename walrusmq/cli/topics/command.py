@@ -15,6 +15,7 @@ from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import is_terminal
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, listed, show_result, tell
 from walrusmq.cli.parsing.moments import parse_moment
+from walrusmq.cli.topics.amounts import amount_in_words
 from walrusmq.cli.topics.replicas import (
     AUTO,
     Replicas,
@@ -89,7 +90,7 @@ def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
 async def list_topics(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
     """List all topics.
 
-    A terminal also gets their records (counted by offsets), their size on all disks, and their replicas.
+    A terminal also gets how many offsets they use, their size on all disks, and their replicas.
     """
     from walrusmq.cli.topics.listing import HEADINGS, detailed_rows
     from walrusmq.client.admin.admin import Admin
@@ -265,19 +266,18 @@ async def _settings(admin: Admin, topic: str) -> dict[str, Any]:
     }
 
 
-async def _records(admin: Admin, details: dict[str, Any]) -> int:
+async def _records(admin: Admin, details: dict[str, Any]) -> str:
     spans = {
         TopicPartition(details["topic"], partition["partition"]): (partition["first_offset"], partition["end_offset"])
         for partition in details["partitions"]
         if partition["end_offset"] is not None
     }
-    return sum((await admin.count_records(spans)).values())
+    return amount_in_words((await admin.count_records(spans)).values())
 
 
-def _show(details: dict[str, Any], record_count: int, replication: Replication) -> None:
+def _show(details: dict[str, Any], records: str, replication: Replication) -> None:
     partitions = details["partitions"]
     led = [partition for partition in partitions if partition["end_offset"] is not None]
-    records = counted(record_count, "record")
     where = "" if len(led) == len(partitions) else " in those that have a leader"
     tell(f"{details['topic']}: {counted(len(partitions), 'partition')}, {records}{where}")
 
@@ -447,13 +447,13 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
         if not yes and any(plan.starts for plan in plans):
             which = "all that it has" if before is None else f"those before {before.astimezone():%Y-%m-%d %H:%M:%S %z}"
             for plan in plans:
-                tell(f"{plan.topic} would lose {counted(plan.records, 'record')}: {which}.", err=True)
+                tell(f"{plan.topic} would lose {amount_in_words(plan.counts)}: {which}.", err=True)
             confirm("Delete them?")
 
         for plan in plans:
             await delete_records(admin, plan)
-            result = {"topic": plan.topic, "records": plan.records}
-            show_result(as_json, result, f"purged {counted(plan.records, 'record')} from {plan.topic}")
+            result = {"topic": plan.topic, "records": sum(plan.counts)}
+            show_result(as_json, result, f"purged {amount_in_words(plan.counts)} from {plan.topic}")
 
     if leaderless := [where for plan in plans for where in plan.leaderless]:
         raise Failed(f"without a leader, {listed(leaderless)} can't be purged. A lower retention.ms still frees a disk")

@@ -15,7 +15,7 @@ from walrusmq.client.offsets.gaps import count_between
 from walrusmq.client.offsets.lookups import find_offsets, timestamp_of
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
-HEADINGS = ("TOPIC", "PARTITIONS", "RECORDS", "SIZE", "REPLICAS")
+HEADINGS = ("TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "REPLICAS")
 NOT_KNOWN = "-"
 #: A node that doesn't answer delays the list by no more than this.
 DETAILS_TIMEOUT_S = 5.0

@@ -28,7 +28,8 @@ class Purge(NamedTuple):
     topic: str
     starts: dict[int, int]
     """The new first offset of each partition that loses records."""
-    records: int
+    counts: list[int]
+    """What `Admin.count_records` has found for each of those partitions."""
     leaderless: list[TopicPartition]
 
 
@@ -51,7 +52,7 @@ async def plan_purge(admin: Admin, topic: TopicDescription, before: datetime | N
     return Purge(
         topic=name,
         starts={where.partition: ends[where] for where in spans},
-        records=sum(counts.values()),
+        counts=list(counts.values()),
         leaderless=[TopicPartition(name, part.partition) for part in topic.partitions if part.leader < 0],
     )
 

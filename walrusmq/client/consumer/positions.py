@@ -20,9 +20,9 @@ from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.fetch import AbortedTransaction
-from walrusmq.protocol.records.header import CODEC_AT, CONTROL, TRANSACTIONAL, BatchHeader
+from walrusmq.protocol.records.header import CODEC_AT, CONTROL, TRANSACTIONAL, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_BATCH_LENGTH
-from walrusmq.protocol.records.record_bytes import unpack
+from walrusmq.protocol.records.record_bytes import unpack, walk
 
 PARTITION_BYTES = 1 << 20
 """A partition isn't fetched while this much of it is unread."""
@@ -403,6 +403,17 @@ class Position:
         """The first offset and the end of each buffered run of markers and aborted records."""
         return [(batch.start, batch.stop) for batch in self._batches if isinstance(batch, range)]
 
+    def unused(self, start: int) -> list[tuple[int, int]]:
+        """Before any unpacking: the ranges from ``start`` on that compaction or a copy has left without a record."""
+        found = []
+        for batch in self._batches:
+            for run in [batch] if isinstance(batch, range) else _used_offsets(batch):
+                if run.start > start:
+                    found.append((start, run.start))
+                start = max(start, run.stop)
+
+        return found
+
     def widen(self, min_offset: int) -> int:
         """Before any unpacking: go back to the first batch's start, but not below an offset. Returns the new offset."""
         assert self._after is not None
@@ -543,6 +554,21 @@ def whole_batches(data: memoryview, where: TopicPartition, offset: int) -> Itera
 
 def _end_of(batch: memoryview) -> int:
     return int(_PLACE.unpack_from(batch)[0] + _LAST_DELTA.unpack_from(batch, LAST_DELTA_AT)[0] + 1)
+
+
+def _used_offsets(batch: memoryview) -> list[range]:
+    """The runs of a batch's offsets that have records, and an empty one at its end. All count if it is unreadable."""
+    header = parse_header(batch)
+    first = header.base_offset
+    end = header.last_offset + 1
+    if header.record_count >= end - first:
+        return [range(first, end)]
+
+    try:
+        deltas = [delta for _, _, _, delta, *_ in walk(unpack(batch, MAX_UNPACKED_BYTES)[1], header)]
+    except KafkaError:
+        return [range(first, end)]
+    return [*(range(first + delta, first + delta + 1) for delta in deltas), range(end, end)]
 
 
 def _not_a_batch(magic: int) -> str:

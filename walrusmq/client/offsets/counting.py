@@ -1,7 +1,7 @@
 """Counts the records between two offsets, for a consumer's lag and for the admin client.
 
-Transaction markers and aborted records have offsets too, but consumers never see them. Only reading the log shows where
-they are. So short ranges are read, and in long ranges every offset is counted.
+Transaction markers and aborted records have offsets too, but consumers never see them. Other offsets are unused. Only
+reading the log shows where they are. So short ranges are read, and in long ranges every offset is counted.
 """
 
 from __future__ import annotations
@@ -221,10 +221,10 @@ class Scan:
         return self._position.fetched or 0
 
     async def find_hidden(self, start: int, end: int) -> Gaps:
-        """The ranges of markers and aborted records from ``start`` to at least ``end``, or until no fetch is left."""
+        """The ranges without a visible record from ``start`` to at least ``end``, or until no fetch is left."""
         found: list[tuple[int, int]] = []
         while await self._fetch_from(start, end, FETCH_BYTES):
-            found += self._position.hidden()
+            found += joined(self._position.hidden(), self._position.unused(start))
             start = self.reached
 
         return found
