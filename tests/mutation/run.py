@@ -145,7 +145,7 @@ def chosen_tests(mutant, reaching, budget_s):
 
     def order(test):
         path = test.item.path.relative_to(TESTS)
-        shared = len(os.path.commonprefix([list(path.parts), folders]))
+        shared = sum(path.parts[:depth] == tuple(folders[:depth]) for depth in range(1, len(folders) + 1))
         return -shared, path.stem != f"test_{module}", test.wall_s
 
     chosen, spent_s = [], 0.0
