@@ -52,6 +52,10 @@ def test_the_fastapi_service_passes_its_tests(tmp_path: Path) -> None:
     assert "3 passed" in python("-m", "pytest", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", "fastapi_service")
 
 
+def test_the_fastapi_worker_passes_its_tests(tmp_path: Path) -> None:
+    assert "2 passed" in python("-m", "pytest", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", "fastapi_worker")
+
+
 #: These examples end when their input does. Each program keeps one's consumer running, and makes its results durable.
 AS_SERVICES = {
     "dead_letters": """

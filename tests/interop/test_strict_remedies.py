@@ -12,7 +12,7 @@ from walrusmq.testing import Broker
 from walrusmq.testing.strict.delays import REMEDIES, Delay
 from walrusmq.testing.strict.notes import NOTES
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 PAGE = "docs/guides/strict-remedies.md"
 

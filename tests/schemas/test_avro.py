@@ -458,6 +458,12 @@ RENAMED = record(field("old", "int", aliases=["a"]), field("a", "int", default=7
         (logical("timestamp-millis", "long"), "long", int(NOON.timestamp()) * 1000, NOON),
         ("long", logical("timestamp-millis", "long"), NOON, int(NOON.timestamp()) * 1000),
         (PRICE | {"precision": 9, "scale": 3}, PRICE, Decimal("12.50"), Decimal("12.50")),
+        (PRICE, "string", "12.50", Decimal("12.50")),
+        (["null", PRICE], ["null", "string"], "-0.125", Decimal("-0.125")),
+        ("string", PRICE, Decimal("11.06"), "11.06"),
+        ("bytes", PRICE, Decimal("11.06"), b"\x04R"),
+        (logical("timestamp-nanos", "long"), logical("timestamp-nanos", "long"), 5, 5),
+        (logical("varchar", "string"), logical("char", "string"), "a", "a"),
     ],
 )
 def test_a_reader_gets_promotions_aliases_and_defaults(reader, writer, value, wanted):
@@ -474,6 +480,11 @@ def test_a_reader_gets_promotions_aliases_and_defaults(reader, writer, value, wa
         (enum("NEW"), enum("NEW", "FULL"), "FULL", "lacks FULL, and has no default"),
         ("string", "bytes", b"\xff", "not UTF-8"),
         (logical("timestamp-millis", "long"), logical("date", "int"), 1, "can't read the writer's date"),
+        (PRICE, "string", "12,50", "decimal can't read the writer's text '12,50'"),
+        (PRICE, "bytes", b"12.50", "decimal can't read the writer's bytes"),
+        ("string", logical("big-decimal", "bytes"), b"a", "string can't read the writer's big-decimal"),
+        (logical("timestamp-nanos", "long"), logical("timestamp-millis", "long"), NOON, "the writer's timestamp-mil"),
+        (logical("timestamp-millis", "long"), logical("timestamp-nanos", "long"), 5, "the writer's timestamp-nanos"),
         (
             record(field("c", "int", aliases=["a", "b"])),
             record(field("a", "int"), field("b", "int")),
@@ -485,6 +496,22 @@ def test_a_reader_gets_promotions_aliases_and_defaults(reader, writer, value, wa
 def test_what_a_reader_cannot_take_is_refused_with_its_field(reader, writer, value, complaint):
     with pytest.raises(DoesNotFit, match=complaint):
         read_as(reader, writer, value)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "change"),
+    [
+        (logical("date", "int"), logical("timestamp-millis", "long"), "date to timestamp-millis"),
+        ("string", ["null", PRICE | {"precision": 9, "scale": 3}], "string to decimal(9, 3)"),
+        (["null", logical("timestamp-millis", "long")], ["null", "int"], "timestamp-millis to int"),
+        (array(logical("uuid", "string")), array("string"), "uuid to string"),
+        (PRICE, ["null", PRICE], None),
+        ("int", "long", None),
+    ],
+)
+def test_each_changed_logical_type_is_named_once(old, new, change):
+    changes = parse(record(field("a", new))).logical_changes(parse(record(field("a", old))))
+    assert [each.reason for each in changes] == ([f"It changes from {change}."] if change else [])
 
 
 def test_a_default_has_the_form_of_a_written_value_and_is_never_shared():

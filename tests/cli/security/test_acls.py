@@ -35,6 +35,21 @@ def run(guarded: Broker, capsys: pytest.CaptureFixture[str]) -> Run:
     return run
 
 
+def test_topics_groups_and_transactional_ids_may_be_repeated(run: Run) -> None:
+    def names() -> list[str]:
+        return sorted({rule["name"] for rule in json.loads(run("list --json --principal many")[1])})
+
+    resources = "--topic a --topic b --topic a --group g --group h --transactional-id x --transactional-id y"
+    assert run(f"add --principal many --producer --consumer {resources}")[1].startswith("Added 14 rules")
+    assert names() == ["a", "b", "g", "h", "x", "y"]
+    assert len(json.loads(run("list --json --group g --group h")[1])) == 2
+
+    assert run("remove --principal many --group g --group '' --yes")[0] == 2
+    assert run("remove --principal many --operation read --group g --group h")[0] == 0
+    assert names() == ["a", "b", "x", "y"]
+    assert run(f"remove --principal many {resources} --yes")[1].startswith("Removed 12 rules")
+
+
 def test_rules_are_added_listed_and_removed(run: Run) -> None:
     def listed(options: str) -> list[str]:
         rules = json.loads(run(f"list --json {options}")[1])

@@ -3,7 +3,10 @@
 import json
 from dataclasses import dataclass, make_dataclass
 
+import avro.schema
+import fastavro
 import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
 from walrusmq.client import Consumer, Producer, SchemaDeserializer, SchemaSerializer
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
@@ -78,3 +81,36 @@ async def test_the_other_formats_take_their_defaults_from_the_class(walrus, sche
 def test_a_bad_readers_schema_is_refused_before_any_record():
     with pytest.raises(InvalidSchema, match=r"Order\.id has a bad default"):
         SchemaDeserializer("http://127.0.0.1", reader_schema=OLD | {"fields": [OLD["fields"][0] | {"default": "1"}]})
+
+
+@pytest.mark.parametrize(
+    ("reader", "value"),
+    [
+        ("string", "a"),
+        ('"string"', "a"),
+        ({"type": "string"}, "a"),
+        ('{"type": "boolean"}', True),
+        ({"type": "array", "items": "long"}, [1]),
+        (["null", OLD], {"id": 1}),
+        (avro.schema.parse(json.dumps(OLD)), {"id": 1}),
+        (fastavro.parse_schema(OLD), {"id": 1}),
+        (Schema(json.dumps(OLD), "AVRO"), {"id": 1}),
+    ],
+)
+async def test_a_readers_schema_may_have_any_form(walrus, reader, value):
+    written = {str: '"string"', bool: '"boolean"', list: '[{"type": "array", "items": "int"}]', dict: OLD}
+    data = await encoded(walrus.schema_registry_url, written[type(value)], value)
+    assert await SchemaDeserializer(walrus.schema_registry_url, reader_schema=reader).decode(data) == value
+
+
+def test_the_arguments_of_confluents_classes_fail_at_once_with_the_right_call():
+    url, text = "http://127.0.0.1", json.dumps(OLD)
+    for arguments in (url, text), (url, OLD), (url, text, dict), (url, None, dict):
+        with pytest.raises(TypeError, match="reader_schema=schema"):
+            SchemaDeserializer(*arguments)
+
+    for arguments in (text, dict), (SchemaRegistryClient({"url": url}), text), (Order,):
+        with pytest.raises(ValueError, match=r"first argument .* SchemaDeserializer\(url, "):
+            SchemaDeserializer(*arguments)
+    with pytest.raises(ValueError, match=r"SchemaSerializer\(url, schema\)"):
+        SchemaSerializer(text, url)

@@ -127,6 +127,7 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     """Exit with 0 only if a file is compatible with its subject.
 
     Nothing is registered. An unknown subject passes if you name it with --subject, and is otherwise an error.
+    A changed logical type of Avro, such as a date that becomes a timestamp, gets a warning, and passes.
     """
     from walrusmq.cli.schemas.compatibility import Check
     from walrusmq.client.registry.schema_files import read_schema
@@ -139,14 +140,20 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     if is_new and subject is None:  # a wrongly guessed subject would make every schema pass
         raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
 
+    checking = Check(registry)
     with schema_errors():
-        problems = await Check(registry).problems(name, read)
+        problems = await checking.problems(name, read)
+    warnings = [] if is_new else await checking.warnings(name, read)
 
     told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
-    show_result(as_json, {"subject": name, "compatible": not problems, "problems": problems}, told)
+    show_result(
+        as_json, {"subject": name, "compatible": not problems, "problems": problems, "warnings": warnings}, told
+    )
     if not as_json:
         for problem in problems:
             tell(f"  {problem}")
+    for warning in warnings:
+        tell(f"Warning: {warning}", err=True)
     return FAILED if problems else 0
 
 

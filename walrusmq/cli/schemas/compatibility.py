@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import NO_SUBJECT, RegistryError, SchemaRegistry
 from walrusmq.client.registry.schema_files import SchemaFile
-from walrusmq.schemas.formats import schema_class
+from walrusmq.schemas.formats import MissingExtra, schema_class
 from walrusmq.schemas.schema import InvalidSchema, Schema
 
 
@@ -35,6 +37,31 @@ class Check:
                 found += [f"{name}: {problem}" for problem in await self._of_import(name, imported)]
         return found + await self._compare(subject, file)
 
+    async def warnings(self, subject: str, file: SchemaFile) -> list[str]:
+        """The logical types that an Avro file changes in an existing subject. These never change the verdict."""
+        if file.schema_type != "AVRO":
+            return []
+
+        try:
+            return await self._logical_changes(subject, file)
+        except (RegistryError, InvalidSchema, MissingExtra) as error:
+            return [f"the logical types weren't compared: {error}"]
+
+    async def _logical_changes(self, subject: str, file: SchemaFile) -> list[str]:
+        found = []
+        for version in await self._compared_versions(subject, await self._registry.level(subject)):
+            text = (await self._registry.version(subject, version)).schema
+            may_have_any = "logicalType" in text.text + file.text or text.references or file.imports
+            if text.schema_type == "AVRO" and may_have_any:
+                new: Any = self._parse(file)
+                for change in new.logical_changes(await parsed(self._registry, text)):
+                    found.append(f"version {version}, {change.field}: {change.reason} {change.way_out}")
+        return found
+
+    async def _compared_versions(self, subject: str, level: str) -> list[int]:
+        versions = sorted(await self._registry.versions(subject))
+        return versions if level.endswith("_TRANSITIVE") else versions[-1:]
+
     async def _of_import(self, name: str, file: SchemaFile) -> list[str]:
         try:
             await self._imports.find(name, file)
@@ -47,9 +74,8 @@ class Check:
         if not await self._registry.has(subject) or (level := await self._registry.level(subject)) == "NONE":
             return []
 
-        versions = sorted(await self._registry.versions(subject))
         found = []
-        for version in versions if level.endswith("_TRANSITIVE") else versions[-1:]:
+        for version in await self._compared_versions(subject, level):
             text = (await self._registry.version(subject, version)).schema
             if text.schema_type != file.schema_type:
                 found.append(f"version {version} is {text.schema_type}, and this is {file.schema_type}")

@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -15,6 +16,7 @@ from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, tell
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.acls import (
+    CLUSTER_NAME,
     USER_PREFIX,
     WILDCARD,
     Acl,
@@ -24,7 +26,6 @@ from walrusmq.protocol.acls import (
     Permission,
     ResourceType,
     full_principal,
-    named_resources,
 )
 from walrusmq.runtime.text.plurals import counted
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
 Function = Callable[..., Any]
+Names = tuple[str, ...]
 TOPIC_NAMES = re.compile(r"\*|[a-zA-Z0-9._-]{1,249}")
 
 
@@ -54,6 +56,12 @@ def _not_empty(_: click.Context, __: click.Parameter, text: str | None) -> str |
     return text
 
 
+def _none_empty(context: click.Context, option: click.Parameter, texts: Names) -> Names:
+    for text in texts:
+        _not_empty(context, option, text)
+    return tuple(dict.fromkeys(texts))
+
+
 def _with(*options: Callable[[Function], Function]) -> Callable[[Function], Function]:
     def add(function: Function) -> Function:
         for option in reversed(options):
@@ -67,11 +75,16 @@ def _text_option(name: str, metavar: str, meaning: str) -> Callable[[Function], 
     return click.option(name, metavar=metavar, callback=_not_empty, help=meaning)
 
 
+def _names_option(name: str, parameter: str, meaning: str) -> Callable[[Function], Function]:
+    meaning += " May be repeated."
+    return click.option(name, parameter, multiple=True, metavar="NAME", callback=_none_empty, help=meaning)
+
+
 subject_options = _with(
     _text_option("--principal", "USER", "Such as alice or User:alice. '*' is every user."),
-    _text_option("--topic", "NAME", "A topic. '*' is every topic."),
-    _text_option("--group", "NAME", "A consumer group."),
-    _text_option("--transactional-id", "NAME", "A transactional id."),
+    _names_option("--topic", "topics", "A topic. '*' is every topic."),
+    _names_option("--group", "groups", "A consumer group."),
+    _names_option("--transactional-id", "transactional_ids", "A transactional id."),
     click.option("--cluster", is_flag=True, help="The cluster itself."),
 )
 rule_options = _with(
@@ -94,18 +107,18 @@ rule_options = _with(
 @bootstrap_option
 async def list_acls(
     principal: str | None,
-    topic: str | None,
-    group: str | None,
-    transactional_id: str | None,
+    topics: Names,
+    groups: Names,
+    transactional_ids: Names,
     cluster: bool,
     as_json: bool,
     bootstrap: Servers,
 ) -> None:
     """List all rules, or those that apply to a user or a resource."""
-    resources = named_resources(topic, group, transactional_id, cluster)
+    resources = _resources(topics, groups, transactional_ids, cluster)
     filters = [AclFilter(*resource, PatternType.MATCH) for resource in resources] or [AclFilter()]
     async with _admin(bootstrap) as admin:
-        rules = [rule for wanted in filters for rule in await admin.list_acls(wanted)]
+        rules = await _matching(admin, filters)
     if principal is not None:
         rules = [rule for rule in rules if rule.principal in (full_principal(principal), full_principal(WILDCARD))]
 
@@ -151,12 +164,14 @@ async def add(as_json: bool, bootstrap: Servers, **given: Any) -> None:
 async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> None:
     """Remove the rules that `add` makes with these options. If you name no operations, all rules of the user or
     resource are removed.
+
+    --consumer and --producer also remove the topic's rules, which the user's other groups and producers may need.
     """
     is_exact = given["operations"] or given["producer"] or given["consumer"]
     filters = [AclFilter(*rule) for rule in _rules(**given)] if is_exact else _filters(**given)
 
     async with _admin(bootstrap) as admin:
-        found = [rule for wanted in filters for rule in await admin.list_acls(wanted)]
+        found = await _matching(admin, filters)
         if not found:
             raise Failed("there is no such rule: see `walrusmq acls list`")
 
@@ -169,12 +184,27 @@ async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> 
     _show(removed, as_json, f"Removed {counted(len(removed), 'rule')}:")
 
 
+async def _matching(admin: Admin, filters: Sequence[AclFilter]) -> list[Acl]:
+    """A rule that matches several filters comes once."""
+    return list(dict.fromkeys([rule for wanted in filters for rule in await admin.list_acls(wanted)]))
+
+
+def _resources(topics: Names, groups: Names, transactional_ids: Names, cluster: bool) -> list[tuple[ResourceType, str]]:
+    names = {
+        ResourceType.TOPIC: topics,
+        ResourceType.GROUP: groups,
+        ResourceType.TRANSACTIONAL_ID: transactional_ids,
+        ResourceType.CLUSTER: (CLUSTER_NAME,) if cluster else (),
+    }
+    return [(kind, name) for kind, of_kind in names.items() for name in of_kind]
+
+
 def _rules(
     *,
     principal: str | None,
-    topic: str | None,
-    group: str | None,
-    transactional_id: str | None,
+    topics: Names,
+    groups: Names,
+    transactional_ids: Names,
     cluster: bool,
     prefixed: bool,
     operations: list[Operation],
@@ -184,26 +214,26 @@ def _rules(
     host: str | None,
 ) -> list[Acl]:
     """The rules that the options describe. Raises UsageError."""
-    resources = named_resources(topic, group, transactional_id, cluster)
+    resources = _resources(topics, groups, transactional_ids, cluster)
     host = host or WILDCARD
 
     if principal is None or not resources:
         raise click.UsageError(
             "a rule needs --principal, and one of --topic, --group, --transactional-id and --cluster"
         )
-    if prefixed and WILDCARD in (topic, group, transactional_id):
+    if prefixed and WILDCARD in (*topics, *groups, *transactional_ids):
         raise click.UsageError("'*' already stands for all names: leave out --prefixed")
     if not (operations or producer or consumer):
         raise click.UsageError("say what the rule is about: --operation, --producer or --consumer")
     if deny and (producer or consumer):
         raise click.UsageError("--deny takes --operation: --producer and --consumer only allow")
-    if ((producer or consumer) and topic is None) or (consumer and group is None):
+    if ((producer or consumer) and not topics) or (consumer and not groups):
         raise click.UsageError("--producer needs --topic, and --consumer needs --topic and --group")
 
     rules = []
-    if producer and topic:
-        rules += Acl.producer(principal, topic=topic, transactional_id=transactional_id, prefixed=prefixed, host=host)
-    if consumer and topic and group:
+    for topic, writer_id in product(topics if producer else (), transactional_ids or [None]):
+        rules += Acl.producer(principal, topic=topic, transactional_id=writer_id, prefixed=prefixed, host=host)
+    for topic, group in product(topics if consumer else (), groups):
         rules += Acl.consumer(principal, topic=topic, group=group, prefixed=prefixed, host=host)
 
     permission = Permission.DENY if deny else Permission.ALLOW
@@ -253,7 +283,7 @@ def _why_useless(rule: Acl) -> str | None:
 
 def _filters(*, principal: str | None, prefixed: bool, deny: bool, host: str | None, **given: Any) -> list[AclFilter]:
     """The filters for all rules of a user or resource. Raises UsageError."""
-    resources = named_resources(given["topic"], given["group"], given["transactional_id"], given["cluster"])
+    resources = _resources(given["topics"], given["groups"], given["transactional_ids"], given["cluster"])
     if principal is None and not resources:
         raise click.UsageError("name a --principal, or a --topic, --group, --transactional-id or --cluster")
     common = AclFilter(

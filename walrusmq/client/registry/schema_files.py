@@ -25,6 +25,9 @@ BUILT_IN = ("google/protobuf/", "google/type/", "confluent/")
 AVRO_NAMED = ("record", "error", "enum", "fixed")
 AVRO_ONLY = (*AVRO_NAMED, "int", "long", "float", "double", "bytes", "map")
 AVRO_BUILT_IN = (*AVRO_ONLY, "null", "boolean", "string", "array")
+AVRO_PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
+UNNAMED = Path("the schema")
+"""The path of a schema that isn't from a file."""
 
 
 @dataclass(eq=False, slots=True)
@@ -49,9 +52,27 @@ def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> Schem
         return read_schema(Path(text), None)
 
     text = text.removeprefix("\ufeff")
-    name = Path("the schema")
     is_json = without_comments(text).lstrip().startswith(("{", "[", '"'))
-    return SchemaFile(name, text, _type_of(_json(name, text)) if is_json else "PROTOBUF", {})
+    return SchemaFile(UNNAMED, text, _type_of(_json(UNNAMED, text)) if is_json else "PROTOBUF", {})
+
+
+def avro_schema_from(source: object) -> SchemaFile:
+    """Like `schema_from`, but what is valid as Avro is Avro. It also takes the objects of other libraries."""
+    if isinstance(getattr(source, "schema_str", None), str):  # confluent-kafka's Schema
+        source = source.schema_str  # type: ignore[attr-defined]
+    elif type(source).__module__ == "avro.schema":
+        source = str(source)
+    elif isinstance(source, list | tuple) or (isinstance(source, str) and source in AVRO_PRIMITIVES):
+        source = json.dumps(source)
+
+    if not isinstance(source, str | PathLike | Mapping | type):
+        raise InvalidSchema(f"a schema is a file's path, a text, a dict or a list, and not {type(source).__name__}")
+
+    file = schema_from(source)
+    content = _json(file.path, file.text) if file.schema_type == "JSON" else None
+    if not isinstance(content, dict) or "$schema" in content or content.get("type") not in AVRO_BUILT_IN:
+        return file
+    return SchemaFile(file.path, file.text, "AVRO", {}) if file.path is UNNAMED else read_schema(file.path, "AVRO")
 
 
 def parse_file(file: SchemaFile) -> Schema:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from os import PathLike
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Never
 from uuid import UUID
 
 from walrusmq.client.consumer.deserializers import HeaderPairs, LoadingDeserializer
@@ -14,7 +14,7 @@ from walrusmq.client.records import LoadingSerializer
 from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, SchemaText
-from walrusmq.client.registry.schema_files import SchemaFile, parse_file, schema_from
+from walrusmq.client.registry.schema_files import SchemaFile, avro_schema_from, parse_file, schema_from
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing import clocks
 from walrusmq.schemas.building import Builder
@@ -27,6 +27,7 @@ MAX_LOADED_SCHEMAS = 10_000
 """The size of a deserializer's cache. It is large enough that no schema is evicted between its loading and its use."""
 UNKNOWN_FOR_S = 10.0
 """How long a deserializer believes that the registry lacks a schema."""
+DESERIALIZERS_CALL = "SchemaDeserializer(url, into=Order, reader_schema=schema)"
 
 
 class Loaded(NamedTuple):
@@ -40,6 +41,18 @@ class Loaded(NamedTuple):
 def _message_of(generated: object) -> str | None:
     """The full name of a generated Protobuf class, or of an instance's class."""
     return getattr(getattr(generated, "DESCRIPTOR", None), "full_name", None)
+
+
+def _registry_from(registry: str | SchemaRegistry, right_call: str) -> SchemaRegistry:
+    """Raises ValueError for what Confluent's classes take first: their own client, a schema or a Protobuf class."""
+    is_schema = isinstance(registry, Mapping | PathLike | type) or (isinstance(registry, str) and _is_json(registry))
+    if is_schema or type(registry).__module__.startswith("confluent_kafka."):
+        raise ValueError(f"the first argument is the registry's URL, or a walrusmq SchemaRegistry: {right_call}")
+    return SchemaRegistry(registry) if isinstance(registry, str) else registry
+
+
+def _is_json(text: str) -> bool:
+    return text.lstrip().startswith(("{", "[", '"'))
 
 
 async def _parse_schema(registry: SchemaRegistry, text: SchemaText, count_map_entries: bool | None) -> Any:
@@ -77,7 +90,7 @@ class SchemaSerializer(LoadingSerializer):
         message: str | None = None,
         count_map_entries: bool | None = None,
     ) -> None:
-        self._registry = SchemaRegistry(registry) if isinstance(registry, str) else registry
+        self._registry = _registry_from(registry, "SchemaSerializer(url, schema)")
         self._file = None if schema is None else schema_from(schema)
         if self._file is not None:
             require(self._file.schema_type)
@@ -211,24 +224,32 @@ class SchemaDeserializer(LoadingDeserializer):
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
         into: A dataclass, a pydantic model, a generated Protobuf class, or a function that converts each decoded value.
             By default, values are dicts, lists and other plain types.
+        misplaced: Never give these. They are refused with the remedy, since Confluent's classes have another order.
         count_map_entries: Matters only for a nested Protobuf message that is declared after a ``map<K, V>``. A record
             identifies its message by position, and each map declares a hidden message for its entries. Pass True if the
             writers count those hidden messages, as Python's serializers do, or False if they don't, like most of
             Java's.
-        reader_schema: The Avro schema that your code expects: a file's path, a schema's text or a dict. Each record is
-            converted to it, so an older record gets the defaults of the fields that it lacks. It isn't registered.
+        reader_schema: The Avro schema that your code expects: a file's path, a schema's text, a dict, a union's list
+            or a primitive's name. Each record is converted to it, so an older record gets the defaults of the fields
+            that it lacks. It isn't registered.
     """
 
     def __init__(
         self,
         registry: str | SchemaRegistry,
         into: Callable[..., Any] | None = None,
-        *,
+        *misplaced: Never,
         count_map_entries: bool | None = None,
-        reader_schema: str | PathLike[str] | Mapping[str, Any] | None = None,
+        reader_schema: str | PathLike[str] | Mapping[str, Any] | Sequence[Any] | None = None,
     ) -> None:
-        self._registry = SchemaRegistry(registry) if isinstance(registry, str) else registry
-        self._reader = None if reader_schema is None else _parse_reader(schema_from(reader_schema))
+        self._registry = _registry_from(registry, DESERIALIZERS_CALL)
+        if misplaced or not (into is None or callable(into)):
+            raise TypeError(
+                f"the second argument is a class or a function, and the others need names: {DESERIALIZERS_CALL}."
+                " Unlike Confluent's from_dict, a function gets only the value"
+            )
+
+        self._reader = None if reader_schema is None else _parse_reader(avro_schema_from(reader_schema))
         self._into = into
         self._count_map_entries = count_map_entries
         self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None

@@ -27,6 +27,13 @@ _UNDERLYING = {
     "time-micros": ("long",),
     **{f"{family}-{unit}": ("long",) for family in ("timestamp", "local-timestamp") for unit in _UNITS},
 }
+_UNCONVERTED = {
+    "timestamp-nanos": ("long",),
+    "local-timestamp-nanos": ("long",),
+    "big-decimal": ("bytes",),
+    "duration": ("fixed",),
+}
+"""The specification's other logical types. Python has no class for them, so their values stay as they are stored."""
 _TYPED = {
     "decimal": (Decimal, "12.5"),
     "uuid": (UUID, "123e4567-e89b-12d3-a456-426614174000"),
@@ -49,6 +56,12 @@ def logical_type(type_: Type) -> str | None:
         is_valid = 0 <= scale <= precision and 0 < precision <= MAX_PRECISION
         return name if is_valid else None
     return None if name == "uuid" and type_.kind == "fixed" and type_.size != 16 else name
+
+
+def declared_type(type_: Type) -> str | None:
+    """Like `logical_type`, but also one whose values aren't converted."""
+    name = type_.extras.get("logicalType")
+    return name if isinstance(name, str) and type_.kind in _UNCONVERTED.get(name, ()) else logical_type(type_)
 
 
 def family_of(name: str) -> str:

@@ -5,7 +5,9 @@ As there, only the value at hand must fit: a union's branch or a symbol that the
 
 from __future__ import annotations
 
+import re
 import struct
+from decimal import Decimal
 from functools import partial
 from typing import Any
 
@@ -14,7 +16,12 @@ from walrusmq.schemas.avro.compatibility import branch_for, has_name_of, is_prom
 from walrusmq.schemas.avro.decoder import Decoder
 from walrusmq.schemas.avro.encoder import BYTES_PER_STEP, Encoder, Form
 from walrusmq.schemas.avro.model import NO_DEFAULT, Field, Type, TypeMismatch
+from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
+
+_BINARY = ("decimal", "big-decimal", "duration")
+"""The logical types whose bytes are no text, and mean nothing without their type."""
+_DIGITS = re.compile(rf"[-+]?[0-9]{{1,{logical.MAX_PRECISION}}}(?:\.[0-9]{{1,{logical.MAX_PRECISION}}})?")
 
 
 class Resolver(Decoder):
@@ -40,7 +47,21 @@ class Resolver(Decoder):
             return self._collection(writer, depth, partial(self._resolve, reader.members[0]))
         if writer.kind == "enum":
             return self._resolve_symbol(reader, writer)
-        return self._presented(_meaning(reader, writer), self._promoted(reader, writer))
+        if reader.extras or writer.extras:
+            return self._resolve_logical(reader, writer)
+        return self._presented(reader, self._promoted(reader, writer))
+
+    def _resolve_logical(self, reader: Type, writer: Type) -> Any:
+        """A decimal's bytes aren't its digits, so Avro's promotion between bytes and text would make up a value."""
+        if _is_text(reader) and logical.logical_type(writer) == "decimal":
+            return logical.to_json("decimal", logical.from_stored("decimal", writer, self._simple(writer)))
+        if not (_is_text(writer) and logical.logical_type(reader) == "decimal"):
+            return self._presented(_meaning(reader, writer), self._promoted(reader, writer))
+
+        text = self._string()
+        if not _DIGITS.fullmatch(text):
+            raise TypeMismatch(f"the reader's decimal can't read the writer's text {shown(text)}")
+        return logical.to_json("decimal", Decimal(text)) if self._as_json else Decimal(text)
 
     def _matching(self, reader: Type, writer: Type) -> Type:
         """The reader's type, or its branch, that takes the writer's value. Raises ``TypeMismatch``."""
@@ -123,14 +144,24 @@ class Resolver(Decoder):
 
 
 def _meaning(reader: Type, writer: Type) -> Type:
-    """The type that says what a stored value means.
+    """The type that says what a stored value means. Raises ``TypeMismatch`` if the reader's would change that.
 
-    If both have a logical type, only the writer's knows the unit or the scale: 12.50 must not become 1.250.
+    If both have a logical type, only the writer's knows the unit or the scale: 12.50 must not become 1.250. A reader
+    may give a plain number a unit. But plain bytes could be anything, such as the digits of a price.
     """
-    wanted = logical.logical_type(reader) if reader.extras else None
-    written = logical.logical_type(writer) if wanted else None
-    if wanted is None or written is None:
+    wanted = logical.declared_type(reader)
+    written = logical.declared_type(writer)
+    if wanted is None and not (written in _BINARY and reader.kind == "string"):
         return reader
-    if logical.family_of(wanted) != logical.family_of(written):
-        raise TypeMismatch(f"the reader's {wanted} can't read the writer's {written}")
-    return writer
+    if written is None and wanted not in _BINARY:
+        return reader
+
+    converted = logical.logical_type(reader), logical.logical_type(writer)
+    families = {name and logical.family_of(name) for name in converted}
+    if wanted == written or (len(families) == 1 and None not in families):
+        return writer
+    raise TypeMismatch(f"the reader's {wanted or reader} can't read the writer's {written or writer}")
+
+
+def _is_text(type_: Type) -> bool:
+    return type_.kind == "string" and logical.logical_type(type_) is None

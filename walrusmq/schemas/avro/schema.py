@@ -12,6 +12,7 @@ from walrusmq.schemas.avro.compatibility import Comparison
 from walrusmq.schemas.avro.decoder import Decoder
 from walrusmq.schemas.avro.encoder import Encoder, Form
 from walrusmq.schemas.avro.logical import logical_type
+from walrusmq.schemas.avro.logical_changes import find_changes
 from walrusmq.schemas.avro.model import Type, TypeMismatch
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
@@ -76,6 +77,10 @@ class AvroSchema(Schema):
 
     def problems(self, writer: Self) -> list[Problem]:
         return first_problems(Comparison().problems(self._root, writer._root, self._path), self._path)
+
+    def logical_changes(self, old: Self) -> list[Problem]:
+        """The fields whose logical types differ from those of an earlier version."""
+        return first_problems(find_changes(old._root, self._root, self._path), self._path)
 
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
         encoder = Encoder(Form.JSON if as_json else Form.PYTHON, Budget())
