@@ -178,6 +178,23 @@ def controller_in(response: JoinClusterResponse) -> Address | None:
     return None
 
 
+class _Outage(NamedTuple):
+    """How long a node has had no controller, counted in checks. It asks about its membership less and less often."""
+
+    checks: int = 0
+    checks_between: int = 1
+
+    @property
+    def is_question_due(self) -> bool:
+        return self.checks >= LEADERLESS_CHECKS and (self.checks - LEADERLESS_CHECKS) % self.checks_between == 0
+
+    def one_check_later(self) -> _Outage:
+        return self._replace(checks=self.checks + 1)
+
+    def after_question(self) -> _Outage:
+        return self._replace(checks_between=min(self.checks_between + 1, MAX_CHECKS_BETWEEN))
+
+
 class Membership:
     """Detects that this node was removed, or that the log has an outdated address for it."""
 
@@ -229,31 +246,33 @@ class Membership:
 
     async def watch(self) -> None:
         """Run until a controller says that this node isn't a member, or its id is live elsewhere."""
-        leaderless = 0
-        wait = 1
+        outage = _Outage()
         for check in count(1):
             await asyncio.sleep(aligned_delay_s(CHECK_EVERY_S))
-            leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
-            if not leaderless:
-                wait = 1
-                if check % CHECKS_PER_ANNOUNCEMENT == 0:
-                    await self._announce_to_seeds()
+            has_controller = self._proposer.log.leader != NOBODY
+            outage = _Outage() if has_controller else outage.one_check_later()
+            if has_controller and check % CHECKS_PER_ANNOUNCEMENT == 0:
+                await self._announce_to_seeds()
 
-            is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
-            has_moved = (check == 1 or not leaderless) and not self._proposer.log.is_alone and self.is_elsewhere
-            if not (self.is_removed or is_due or has_moved):
-                continue
-
-            wait = min(wait + 1, MAX_CHECKS_BETWEEN)
-            try:
-                if await self._is_no_member():
-                    self._removal_confirmed()
+            may_report_move = (has_controller or check == 1) and not self._proposer.log.is_alone
+            if self.is_removed or outage.is_question_due or (may_report_move and self.is_elsewhere):
+                outage = outage.after_question()
+                if await self._ends_membership():
                     return
-            except JoinRefused as refusal:
-                if self._lifecycle.is_serving:
-                    logger.error("%s", refusal)
-                self._lifecycle.fail(refusal)
-                return
+
+    async def _ends_membership(self) -> bool:
+        """Ask a controller, and end this node if it is no member, or its id is live elsewhere."""
+        try:
+            is_no_member = await self._is_no_member()
+        except JoinRefused as refusal:
+            if self._lifecycle.is_serving:
+                logger.error("%s", refusal)
+            self._lifecycle.fail(refusal)
+            return True
+
+        if is_no_member:
+            self._removal_confirmed()
+        return is_no_member
 
     async def _announce_to_seeds(self) -> None:
         """While any node is dead, tell the nodes in ``join`` where this one is.

@@ -1,4 +1,4 @@
-"""Decides when a partition is due for compaction, and compacts it on a thread. One such run is a *round*.
+"""Decides when a partition is due for compaction, and runs its compaction round on a thread.
 After a round, small segments are merged in the same way.
 
 Each rewritten segment is a new *generation* of its log, which the other replicas then copy. A generation replaces the

@@ -26,19 +26,19 @@ KEPT_PER_GROUP = 10
 #: The limits on explanations that wait for their change, and on a group's remembered newcomers.
 MAX_NOTES = 100
 MAX_NEWCOMERS = 100
-#: A group is flapping after this many *rounds*, in each of which a member has come and gone again. A start, a rolling
-#: restart or a shutdown is one round, however many members it has.
-FLAPPING_ROUNDS = 5
-#: The longest time between two rounds if the member leaves of its own accord. A job that runs each minute is healthy.
-ROUND_MS = 45_000
+#: A group is flapping after this many *cycles*, in each of which a member has come and gone again. A start, a rolling
+#: restart or a shutdown is one cycle, however many members it has.
+FLAPPING_CYCLES = 5
+#: The longest time between two cycles if the member leaves of its own accord. A job that runs each minute is healthy.
+CYCLE_MS = 45_000
 #: The same if the member has timed out, which takes five minutes with the default of ``max.poll.interval.ms``.
-TIMED_OUT_ROUND_MS = 900_000
+TIMED_OUT_CYCLE_MS = 900_000
 #: A group counts as active without a break if it has been empty for no longer than a restart takes.
 RESTART_MS = 10_000
 
 CAME_BACK = "probably after a missed poll: it had left on the same connection"
 _TIMEOUTS = (Cause.SESSION_EXPIRED, Cause.MISSED_REBALANCE)
-_ENDS_A_ROUND = (Cause.LEFT, Cause.NEW_SUBSCRIPTION, *_TIMEOUTS)
+_ENDS_A_CYCLE = (Cause.LEFT, Cause.NEW_SUBSCRIPTION, *_TIMEOUTS)
 
 
 class Note(NamedTuple):
@@ -57,40 +57,40 @@ class History:
     active_since_ms: int
     """Since when it has had members, apart from restarts."""
     last: list[Rebalance] = field(default_factory=list)
-    rounds: int = 0
-    first_round_ms: int = 0
-    last_round: Rebalance | None = None
+    cycles: int = 0
+    first_cycle_ms: int = 0
+    last_cycle: Rebalance | None = None
     newcomers: dict[str, bool] = field(default_factory=dict)
-    """The members that have joined since the last round, and whether each seems to have missed a poll before."""
+    """The members that have joined since the last cycle, and whether each seems to have missed a poll before."""
 
     @property
     def last_cause(self) -> str:
-        """What ended the last round."""
-        return "" if self.last_round is None else describe_cause(self.last_round)
+        """What ended the last cycle."""
+        return "" if self.last_cycle is None else describe_cause(self.last_cycle)
 
     def is_flapping(self, now_ms: int) -> bool:
-        """Whether members keep coming and going. That ends when three rounds in a row haven't come."""
-        if self.last_round is None or self.rounds < FLAPPING_ROUNDS:
+        """Whether members keep coming and going. That ends when three cycles in a row haven't come."""
+        if self.last_cycle is None or self.cycles < FLAPPING_CYCLES:
             return False
-        usual_ms = (self.last_round.time_ms - self.first_round_ms) // (self.rounds - 1)
-        return now_ms - self.last_round.time_ms <= max(ROUND_MS, 3 * usual_ms)
+        usual_ms = (self.last_cycle.time_ms - self.first_cycle_ms) // (self.cycles - 1)
+        return now_ms - self.last_cycle.time_ms <= max(CYCLE_MS, 3 * usual_ms)
 
     def count(self, cause: Cause, event: Rebalance, note: Note) -> None:
-        """Count the round that this change ends, if any."""
-        if cause in _ENDS_A_ROUND:
+        """Count the cycle that this change ends, if any."""
+        if cause in _ENDS_A_CYCLE:
             blames_poll = "poll" in note.text  # the client's own words, for which the protocol has no code
             has_timed_out = cause in _TIMEOUTS or blames_poll or self.newcomers.get(event.member_id, False)
-            longest_ms = TIMED_OUT_ROUND_MS if has_timed_out else ROUND_MS
-            if self.last_round is None or event.time_ms - self.last_round.time_ms > longest_ms:
-                self.rounds = 0
-                self.first_round_ms = event.time_ms
+            longest_ms = TIMED_OUT_CYCLE_MS if has_timed_out else CYCLE_MS
+            if self.last_cycle is None or event.time_ms - self.last_cycle.time_ms > longest_ms:
+                self.cycles = 0
+                self.first_cycle_ms = event.time_ms
 
-            if not self.rounds or event.member_id in self.newcomers:
-                self.rounds += 1
-                self.last_round = event
+            if not self.cycles or event.member_id in self.newcomers:
+                self.cycles += 1
+                self.last_cycle = event
                 self.newcomers.clear()
 
-        if cause in (Cause.JOINED, Cause.NEW_SUBSCRIPTION) and self.rounds and len(self.newcomers) < MAX_NEWCOMERS:
+        if cause in (Cause.JOINED, Cause.NEW_SUBSCRIPTION) and self.cycles and len(self.newcomers) < MAX_NEWCOMERS:
             self.newcomers[event.member_id] = note.is_return
 
 
@@ -179,7 +179,7 @@ class Rebalances:
 
         if change.cause is Cause.RESET:
             history.active_since_ms = now_ms
-            history.rounds = 0
+            history.cycles = 0
 
         if len(self._living) + len(self._empty) >= MAX_GROUPS:
             oldest = self._empty or self._living

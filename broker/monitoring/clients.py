@@ -190,9 +190,9 @@ def _find_flapping_groups(coordinator: GroupCoordinator, access: Access, report:
         shard = coordinator.shards.find(group_id) if history.is_flapping(now_ms) else None
         group = None if shard is None else shard.groups.get(group_id)
         if group is not None and group.group_type != "share" and access.sees(group=group_id):
-            during_ms = now_ms - history.first_round_ms
+            during_ms = now_ms - history.first_cycle_ms
             found.append(
-                FlappingGroup(group_id=group_id, rounds=history.rounds, during_ms=during_ms, cause=history.last_cause)
+                FlappingGroup(group_id=group_id, rounds=history.cycles, during_ms=during_ms, cause=history.last_cause)
             )
         yield
     report.flapping_groups = nsmallest(MAX_TROUBLES, found, lambda group: -group.rounds)

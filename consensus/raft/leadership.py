@@ -1,6 +1,6 @@
 """The leader's role in Raft: it accepts entries, replicates them, and commits them once a majority has them.
 
-A `RaftNode` has a `Leadership` while it leads. A *round* is one heartbeat to all members (see ``rounds``).
+A `RaftNode` has a `Leadership` while it leads. ``rounds`` tracks its heartbeat rounds.
 """
 
 from __future__ import annotations

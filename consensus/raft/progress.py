@@ -4,8 +4,8 @@ A follower begins in the stage PROBE, and moves to REPLICATE once the leader has
 or lost message moves it back to PROBE. If it needs compacted entries, it is in SNAPSHOT until it has installed a
 snapshot, and then in REPLICATE.
 
-A *round* is the number of the leader's latest heartbeat. Each request carries it, and the response repeats it. So the
-leader can tell whether a response belongs to a request from before or after some event.
+Each request carries the number of the leader's latest heartbeat round, and the response repeats it. So the leader
+can tell whether a response belongs to a request from before or after some event.
 """
 
 from __future__ import annotations

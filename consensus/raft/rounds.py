@@ -1,4 +1,4 @@
-"""Tracks the leader's heartbeat *rounds*. In each round, the leader sends a numbered heartbeat to all members.
+"""Tracks the leader's heartbeat rounds.
 
 Once a majority has answered, the round is *confirmed*: no newer leader existed when it began. This makes reads
 linearizable without a log entry (Ongaro's thesis, §6.4). The controller also waits for a confirmed round before it

@@ -58,7 +58,7 @@ OFFSETS_PER_STEP = 512
 
 
 class CleaningPlan(NamedTuple):
-    """The input for one *round*, which is one run of compaction over a partition."""
+    """The input for one compaction round."""
 
     dirty: list[SealedSegment]
     """The sealed segments that were added since the last round and are old enough."""

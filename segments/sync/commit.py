@@ -4,8 +4,8 @@ A sync goes through three steps:
 
 1. On the event loop, a partition writes a batch to its log and calls `CommitThread.request`. In its next iteration,
    the loop records where each requested log ends, and hands those ends to the thread.
-2. The thread takes everything that has been submitted, and syncs it in one *round* (``sync_rounds.py``). Requests
-   that arrive meanwhile form the next round, so under load many batches share one sync.
+2. The thread takes everything that has been submitted, and makes it durable in one sync round (``sync_rounds.py``).
+   Requests that arrive meanwhile form the next round, so under load many batches share one sync.
 3. Back on the loop, each partition's callback learns up to which end its log is durable.
 
 The end is recorded before the sync begins, and only that end is reported. A batch that is written during a sync may

@@ -1,4 +1,4 @@
-"""Makes a set of logs durable, on the commit thread. Each such set is called a round.
+"""Runs the sync rounds on the commit thread. Each makes a set of logs durable.
 
 Small appends to several logs are copied to the journal, and share one sync of it. Every other log has its own file
 synced. A round with only one log normally skips the journal, which would add a write and save no sync.

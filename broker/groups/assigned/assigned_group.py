@@ -1,8 +1,8 @@
 """The base class of consumer groups (KIP-848) and share groups (KIP-932), whose partitions the broker assigns.
 
-It keeps the members, their deadlines, and the *target*: the assignment that the members are moving towards. Requests
-run in *rounds* (``rounds.py``). A round's changes apply in memory at once, are stored as one batch, and are undone if
-that write fails. There is no I/O and no clock here.
+It keeps the members, their deadlines, and the *target*: the assignment that the members are moving towards. The changes
+of a request round (``rounds.py``) apply in memory at once, and are undone if they can't be stored. There is no I/O and
+no clock here.
 """
 
 from __future__ import annotations

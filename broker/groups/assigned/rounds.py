@@ -1,4 +1,4 @@
-"""Runs a group's requests in *rounds*, and holds their replies until their changes are stored.
+"""Runs a group's request rounds, and holds their replies until their changes are stored.
 
 A round runs the waiting requests one after another, in steps, and then stores all their changes in one batch. The next
 round begins when that write has succeeded or failed. So no later change builds on a failed write, which makes it easy

@@ -1,7 +1,6 @@
 """A group with the protocol of KIP-848, in which each partition has one owner. It has no I/O and no clock.
 
-Its requests are in ``consumer_requests`` and ``classic_requests``. They run in *rounds*, whose changes are stored in
-one batch: see ``assigned/rounds.py``.
+Its requests are in ``consumer_requests`` and ``classic_requests``. ``assigned/rounds.py`` runs them.
 """
 
 from __future__ import annotations

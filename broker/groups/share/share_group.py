@@ -1,8 +1,8 @@
 """The coordinator's view of a share group (KIP-932). A *state* records the group's progress in one partition.
 
 Members can share a partition, so nothing is ever revoked, and one heartbeat gives a member its whole target assignment.
-Requests run in *rounds*, whose changes are stored in one batch (``assigned/rounds.py``). There is no I/O and no clock
-here, and the partitions' leaders deliver the records.
+``assigned/rounds.py`` runs the requests. There is no I/O and no clock here, and the partitions' leaders deliver the
+records.
 """
 
 from __future__ import annotations

@@ -55,42 +55,49 @@ class Placements:
         return partition.open.leader_epoch if self._only_broker is None else NO_EPOCH
 
     def _place(self, partition: PartitionImage) -> Placement:
-        """Report the open segment's nodes as replicas. If they are too few, add others, which appear as out of sync.
-
-        The leader is first, and the others are in their assigned order: Kafka's tools compare this order with their
-        reassignment plan.
-        """
         image = self._image
-        members = partition.open.members
-        leader = partition.open.leader
         is_led = image.has_leader(partition)
+        nodes = _in_reported_order(image, partition)
+        members = image.current_members(partition) if partition.open.is_replicated else []
 
-        nodes = dict.fromkeys((leader, *partition.assigned, *members, *sorted(image.nodes)))
-        count = max(len(members), possible_replicas(image, partition.copies))
-        chosen = sorted(nodes, key=lambda node: node not in members)[:count]
-        replicas = [node for node in nodes if node in chosen]
-
-        writing = image.current_members(partition) if partition.open.is_replicated else []
-        complete = in_sync_nodes(image, partition) if writing else []
-        in_sync = [node for node in replicas if node in complete]
-        offline = [node for node in replicas if not image.is_live(node)]
-
-        if self._only_broker is not None:
+        if self._only_broker is None:
+            leader = partition.open.leader
+            replicas = _choose_replicas(image, partition, nodes)
+            complete = in_sync_nodes(image, partition) if members else []
+            in_sync = [node for node in replicas if node in complete]
+            offline = [node for node in replicas if not image.is_live(node)]
+        else:
             leader = self._only_broker.node_id
             replicas = [leader]
             in_sync = []
             offline = [] if is_led else [leader]
 
         # With one replica, only an empty ISR can show that records are out of reach. The leader still takes new ones.
-        shows_outage = is_led and len(replicas) == 1 and len(image.nodes) > 1
-        if not (shows_outage and has_unreadable_segment(image, partition)):
-            in_sync = in_sync or [leader]
+        may_show_outage = is_led and len(replicas) == 1 and len(image.nodes) > 1
+        shows_outage = may_show_outage and has_unreadable_segment(image, partition)
+        if not in_sync and not shows_outage:
+            in_sync = [leader]
 
+        writing = members or [leader]
         return Placement(
             error_code=ErrorCode.NONE if is_led else ErrorCode.LEADER_NOT_AVAILABLE,
             leader_id=leader if is_led else NO_LEADER,
             replica_nodes=replicas,
             isr_nodes=in_sync,
             offline_replicas=offline,
-            writing_nodes=[node for node in nodes if node in (writing or [leader]) and image.is_live(node)],
+            writing_nodes=[node for node in nodes if node in writing and image.is_live(node)],
         )
+
+
+def _in_reported_order(image: ClusterImage, partition: PartitionImage) -> list[int]:
+    """All nodes: the leader, and then the assigned ones. Kafka's tools compare this order with their reassignment."""
+    open_segment = partition.open
+    return list(dict.fromkeys((open_segment.leader, *partition.assigned, *open_segment.members, *sorted(image.nodes))))
+
+
+def _choose_replicas(image: ClusterImage, partition: PartitionImage, nodes: list[int]) -> list[int]:
+    """The open segment's members. If they are too few, the first other nodes fill up, and appear as out of sync."""
+    members = partition.open.members
+    missing_count = max(0, possible_replicas(image, partition.copies) - len(members))
+    fillers = [node for node in nodes if node not in members][:missing_count]
+    return [node for node in nodes if node in members or node in fillers]

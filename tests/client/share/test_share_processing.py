@@ -429,8 +429,8 @@ def test_a_blocking_worker_that_is_never_closed_still_sends_its_answers(walrus):
     send_each(walrus, "jobs", "a")
     program = f"""
 from walrusmq import blocking
-from walrusmq.client.share import fetcher as share_fetcher
-share_fetcher.LINGER_S = 60
+from walrusmq.client.share import links
+links.LINGER_S = 60
 worker = blocking.ShareConsumer({walrus.bootstrap_servers!r}, "jobs", group="g", auto_offset_reset="earliest")
 worker.start()
 worker.accept(worker.getone())

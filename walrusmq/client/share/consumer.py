@@ -246,7 +246,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if error is not None and not isinstance(error, Exception) and self._fetcher and not self._cluster.is_forked:
-            self._fetcher.put_back_all()
+            self._fetcher.links.put_back_all()
         await (self.close() if error is None else self._shut_down())  # failures are logged, and mustn't hide the error
 
     async def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
@@ -319,7 +319,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
                 try:
                     records.append(with_lock(self._deserializers.of_one(record), lock))
                 except Unreadable as error:
-                    fetcher.acknowledge(lock, AcknowledgeType.RELEASE)
+                    fetcher.links.acknowledge(lock, AcknowledgeType.RELEASE)
                     fetcher.raise_later(error)
 
         if self._tracer is not None:
@@ -333,7 +333,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
                 await self._deserializers.load(record, self._require_fetching)
         except BaseException:
             for _, lock in taken:
-                fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
+                fetcher.links.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
             raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
@@ -364,7 +364,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             raise ValueError(f"{ack_type.name.lower()}() takes one record, just as this consumer has returned it")
         if lock.ack_type is not None:
             raise ValueError(f"the record of {lock} already has its answer: {lock.ack_type.name.lower()}")
-        fetcher.acknowledge(lock, ack_type)
+        fetcher.links.acknowledge(lock, ack_type)
 
     async def commit(self) -> None:
         """Wait until the brokers have stored all answers and renewals so far. It doesn't answer any record itself.
@@ -373,7 +373,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         may come again.
         """
         self._cluster.check_caller()
-        await self._open().flush()
+        await self._open().links.flush()
         self._raise_failures()
 
     def _record_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
@@ -454,7 +454,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         with self._calls.track(worker):
             try:
                 await worker.run(self._closing)
-                await fetcher.flush()
+                await fetcher.links.flush()
             finally:
                 self._failures = []
                 self._failure_count = 0

@@ -1,4 +1,4 @@
-"""Acquires a share consumer's records from the leaders, and sends its acknowledgements.
+"""Acquires a share consumer's records from the leaders. ``routes`` finds the leaders, and ``links`` talks to them.
 
 A fetched record is locked, so no other consumer can work on it, and Kafka counts it as delivered even if it is never
 used. So nothing is prefetched. We fetch only while a caller waits, only as many records as that caller wants, and from
@@ -13,37 +13,30 @@ import logging
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Container, Set
-from dataclasses import dataclass, field
-from functools import cached_property, partial
 from typing import Any
 
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.consumer.outages import Outages
-from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Unreadable
+from walrusmq.client.errors import BrokerError, ClientError, Closed, Unreadable
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.network.client_clock import client_clock
-from walrusmq.client.network.cluster import SHARING, Cluster
+from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.errands import Errands, watched
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.records import Record
+from walrusmq.client.share.links import Link, Links
 from walrusmq.client.share.member import HEARTBEATS, ShareMember
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limit, acquired_in
-from walrusmq.client.share.session import OPEN, Report, Sent, ShareSession
+from walrusmq.client.share.routes import TICK_S, Fetchable, Routes
+from walrusmq.client.share.session import Report
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing import clocks
 
-LEADERS = -1
-"""The `Errands` key for looking up leaders. The key for connecting to a node is that node's id."""
 MAX_WAIT_S = 0.25
-"""How long a round of fetches waits for records. It is short, because a fetch holds up acknowledgements and closing."""
+"""How long the fetches from all leaders wait in all. It is short, since they hold up acknowledgements and closing."""
 MIN_WAIT_S = 0.02
-LINGER_S = 0.005
-"""How long an acknowledgement waits for a fetch that can carry it."""
-TICK_S = 0.1
-"""How often locks are checked, and the backoff for a leader or a partition after an error."""
 UNCLAIMED_S = 1.0
 """If a caller is cancelled during a fetch, its records wait this long for another caller, and are then put back."""
 MAX_RECORDS = 10_000
@@ -55,33 +48,9 @@ MAX_NAMED = 5
 
 log = logging.getLogger("walrusmq.client")
 
-Leaders = dict[int, "Fetchable"]
-
-
-class Fetchable(dict[Assigned, TopicPartition]):
-    """The partitions to fetch from one leader. It is never changed once it is in use."""
-
-    @cached_property
-    def assigned(self) -> frozenset[Assigned]:
-        """The same object each time, by which the session sees at once that nothing has changed."""
-        return frozenset(self)
-
-
-@dataclass(slots=True, eq=False)
-class Link:
-    """The session with one leader. ``requesting`` lets only one request be in flight."""
-
-    node_id: int
-    session: ShareSession
-    requesting: asyncio.Lock = field(default_factory=asyncio.Lock)
-    fetched_at: float = -math.inf
-    """When its last fetch began."""
-    had_records: bool = False
-    linger: asyncio.TimerHandle | None = None
-
 
 class ShareFetcher:
-    """Keeps a session with each leader. Requests run in separate tasks, so cancelling a caller breaks no session."""
+    """Fetches for the callers that wait, and keeps the records that have arrived until a caller claims them."""
 
     def __init__(
         self,
@@ -99,29 +68,29 @@ class ShareFetcher:
 
         self._cluster = cluster
         self._member = member
-        self._report = report
         self._limit = limit
 
-        self._is_closed = False
         self._unassigned_s = 0.0
         """For how long callers have waited while the group gave this member no partition."""
         self._loop = asyncio.get_running_loop()
-        self._links: dict[int, Link] = {}
         self._arrived: deque[tuple[Record, AcquisitionLock]] = deque()
         self._unclaimed_at = 0.0
         """When the records that have arrived are put back."""
         self._error: ClientError | None = None
         """The error that the next caller gets, once all fetched records have been handed out."""
 
-        self._failing: set[Assigned] = set()
-        """The partitions that have an outage."""
-        self._retry_at: dict[Assigned, float] = {}
-        self._grouped: Leaders = {}
-        self._grouped_for: object = None
-        """The assignment and the metadata for which `_grouped` holds. None if a partition was left out."""
-
         self._errands = Errands[int]("consumer", self.notify, self.end)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self.links = Links(cluster, member, report, self.end)
+        self._routes = Routes(
+            cluster,
+            member,
+            self.links,
+            self._errands,
+            on_hindrance=self._end_idleness,
+            on_problem=self._note_problem,
+            on_recovery=self.outages.end,
+        )
+
         self._fetching: asyncio.Task[None] | None = None
         self.wakeup = asyncio.Event()
         self._maintenance = watched(self._maintain_locks(), "consumer", self.end)
@@ -153,10 +122,10 @@ class ShareFetcher:
 
     async def open(self) -> None:
         """Open a session with each leader by fetching zero records. WalrusMQ then sets a new group's start offsets."""
-        for node_id, partitions in self._leaders().items():
-            await self._connect(node_id)
-            if (link := self._links.get(node_id)) is not None:
-                await asyncio.wait([self._spawn(self._fetch(link, partitions, 0, 0))])
+        for node_id, partitions in self._routes.leaders().items():
+            await self._routes.connect(node_id)
+            if (link := self.links.by_node.get(node_id)) is not None:
+                await asyncio.wait([self.links.spawn(self._fetch(link, partitions, 0, 0))])
         self._check()
 
     async def begin(
@@ -191,12 +160,12 @@ class ShareFetcher:
     async def _fetch_once(self, wanted: Container[Assigned]) -> set[Assigned]:
         """Ask the connected leaders of these partitions for one record. Returns the partitions without an error."""
         served: set[Assigned] = set()
-        for node_id, own in self._leaders().items():
+        for node_id, own in self._routes.leaders().items():
             partitions = Fetchable({assigned: where for assigned, where in own.items() if assigned in wanted})
-            if partitions and (link := self._links.get(node_id)) is not None:
-                await asyncio.wait([self._spawn(self._fetch(link, partitions, 1, MAX_WAIT_S))])
-                if self._links.get(node_id) is link:
-                    served |= partitions.assigned - self._failing
+            if partitions and (link := self.links.by_node.get(node_id)) is not None:
+                await asyncio.wait([self.links.spawn(self._fetch(link, partitions, 1, MAX_WAIT_S))])
+                if self.links.is_current(link):
+                    served |= partitions.assigned - self._routes.failing
 
         return served
 
@@ -237,11 +206,11 @@ class ShareFetcher:
             if not is_wanted():
                 return []
 
-            leaders = self._leaders()
+            leaders = self._routes.leaders()
             left_s = began + timeout_s - clocks.steady_s()
             if only is not None:
                 leaders = {node_id: Fetchable({only: own[only]}) for node_id, own in leaders.items() if only in own}
-            links = [self._links[node_id] for node_id in leaders if node_id in self._links]
+            links = [self.links.by_node[node_id] for node_id in leaders if node_id in self.links.by_node]
             link = min(links, key=lambda link: link.fetched_at, default=None)
 
             is_asking = link is not None and link.fetched_at < began
@@ -253,7 +222,7 @@ class ShareFetcher:
 
             is_busy = any(other.had_records for other in links if other is not link)
             wait_s = 0 if is_busy else max(min(max(MAX_WAIT_S / len(links), MIN_WAIT_S), left_s), 0)
-            self._fetching = self._spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
+            self._fetching = self.links.spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
 
     def keep_for_next_read(self, taken: list[tuple[Record, AcquisitionLock]]) -> None:
         """Take back records that the caller had no time to deserialize, and renew their locks while they wait."""
@@ -292,105 +261,30 @@ class ShareFetcher:
         self._unassigned_s += waited_s
         self.idle_s += waited_s
 
-    def _leaders(self) -> Leaders:
-        """Group the fetchable partitions by leader, and start looking up or connecting to any missing leader."""
-        basis = self._member.assigned, self._cluster.metadata.changes
-        if self._failing or basis != self._grouped_for:
-            self._grouped = self._group_by_leader()
-            is_complete = sum(map(len, self._grouped.values())) == len(self._member.assigned)
-            self._grouped_for = basis if is_complete else None
-
-        for node_id in self._grouped:
-            link = self._links.get(node_id)
-            if link is not None and (lost := link.session.connection.lost) is not None:
-                self._drop(link, lost)
-            if node_id not in self._links:
-                self.idle_s = 0
-                self._errands.run(node_id, partial(self._connect, node_id))
-        return self._grouped
-
-    def _group_by_leader(self) -> Leaders:
-        leaders: Leaders = {}
-        partitions = self._member.partitions()
-        now = clocks.steady_s()
-        for gone in self._failing - self._member.assigned:
-            self._recover(gone)
-
-        for assigned in self._member.assigned:
-            where = partitions.get(assigned)
-            leader = None if where is None else self._cluster.metadata.leader(*where)
-            if where is None or leader is None:
-                self.idle_s = 0
-                self._errands.run(LEADERS, self._find_leaders)
-            elif now >= self._retry_at.get(assigned, now):
-                leaders.setdefault(leader, Fetchable())[assigned] = where
-
-        return leaders
-
-    async def _find_leaders(self) -> None:
-        await asyncio.sleep(TICK_S)  # the node that refused may not know the new leader yet
-        problem: ClientError | None = None
-        codes: dict[str, int] = {}
-        try:
-            codes = await self._cluster.refresh(self._member.topics)
-        except ClientError as error:
-            problem = error
-        partitions = self._member.partitions()
-        name, code = next(iter(codes.items()), ("", ErrorCode.LEADER_NOT_AVAILABLE))
-        for assigned in self._member.assigned:
-            if (where := partitions.get(assigned)) is None:
-                self._back_off(assigned, problem or BrokerError(code, f"reading {name or 'an assigned topic'}"))
-            elif self._cluster.metadata.leader(*where) is None:
-                self._back_off(assigned, problem or BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"reading {where}"))
-
-    async def _connect(self, node_id: int) -> None:
-        try:
-            connection = await self._cluster.connection(node_id, SHARING)
-        except ConnectError as error:
-            for assigned, where in self._member.partitions().items():
-                if self._cluster.metadata.leader(*where) == node_id:
-                    self._back_off(assigned, error)
-            self._cluster.metadata.forget_node(node_id)
-            return
-        if node_id not in self._links:
-            session = ShareSession(self._member.group, self._member.member_id, connection, self._report)
-            self._links[node_id] = Link(node_id, session)
-
-    def _back_off(self, assigned: Assigned, problem: ClientError) -> None:
-        """Back off from a partition after an error. If the error isn't retriable, the next caller gets it."""
+    def _end_idleness(self) -> None:
         self.idle_s = 0
-        self._retry_at[assigned] = clocks.steady_s() + TICK_S
-        self._failing.add(assigned)
+
+    def _note_problem(self, assigned: Assigned, problem: ClientError) -> None:
+        """If the error isn't retriable, the next caller gets it."""
         if _is_retriable(problem):
             if self.failure is None:
                 self.outages.record(assigned, problem)
         elif self._error is None:
             self._error = problem
 
-    def _recover(self, assigned: Assigned) -> None:
-        self._failing.discard(assigned)
-        self._retry_at.pop(assigned, None)
-        self.outages.end(assigned)
-
-    def _spawn(self, work: Any) -> asyncio.Task[None]:
-        task = watched(work, "consumer", self.end)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
-
     async def _fetch(self, link: Link, partitions: Fetchable, most: int, wait_s: float) -> None:
         async with link.requesting:
-            if self.failure is not None or self._links.get(link.node_id) is not link:
+            if self.failure is not None or not self.links.is_current(link):
                 return
 
             link.fetched_at = clocks.steady_s()
             link.had_records = False
             request, sent = link.session.fetch_request(partitions.assigned, most, math.ceil(wait_s * 1000))
             try:
-                response, parts = await self._exchange(link, request, sent, wait_s)
+                response, parts = await self.links.exchange(link, request, sent, wait_s)
             except ClientError as error:
                 for assigned in partitions:
-                    self._back_off(assigned, error)
+                    self._routes.back_off(assigned, error)
                 return
 
             self.idle_s = self.idle_s + wait_s
@@ -398,19 +292,21 @@ class ShareFetcher:
             told = [acquired.delivery_limit for part in parts.values() for acquired in part.acquired_records[:1]]
             limit = Limit(told[0], is_known=True, can_put_back=True) if told and told[0] > 0 else None
 
-            for assigned in partitions.assigned.intersection([*parts, *self._failing]):
+            for assigned in partitions.assigned.intersection([*parts, *self._routes.failing]):
                 where = partitions[assigned]
                 part = parts.get(assigned)
                 if part is not None and part.error_code:
                     if not self._cluster.metadata.follow(*where, part.current_leader, response.node_endpoints):
                         self._cluster.metadata.lose_leader(*where)
-                    self._back_off(assigned, BrokerError(part.error_code, f"reading {where}", part.error_message))
+                    self._routes.back_off(
+                        assigned, BrokerError(part.error_code, f"reading {where}", part.error_message)
+                    )
                     continue
-                self._recover(assigned)
+                self._routes.recover(assigned)
                 if part is not None and part.acquired_records:
                     limit = limit or await self._limit()
                     self._acquire(link, assigned, where, part, limit)
-        self._send_soon(link)
+        self.links.send_soon(link)
 
     def _acquire(self, link: Link, assigned: Assigned, where: TopicPartition, part: Any, limit: Limit) -> None:
         session = link.session
@@ -440,123 +336,39 @@ class ShareFetcher:
         for lock in locks.values():
             session.acknowledge(lock, rest)
 
-        if self._links.get(link.node_id) is not link:  # its connection was lost while we asked for the limit
+        if not self.links.is_current(link):  # its connection was lost while we asked for the limit
             session.end(session.connection.lost or Closed("the consumer is closed"))
-
-    async def _exchange(self, link: Link, request: Any, sent: Sent, wait_s: float = 0) -> tuple[Any, dict[Any, Any]]:
-        """Send a session's next request. An error of the whole request ends the session, and is raised."""
-        session = link.session
-        sent_at = clocks.steady_s()
-        try:
-            response = await session.connection.send(request, self._cluster.request_timeout_s + wait_s)
-            if response.error_code:
-                what = f"the session of share group {self._member.group} with node {link.node_id}"
-                raise BrokerError(response.error_code, what, response.error_message)
-        except ClientError as error:
-            session.handle_failure(sent, error)
-            self._drop(link, error)
-            raise
-        return response, session.handle_response(response, sent, sent_at, clocks.steady_s())
-
-    def _drop(self, link: Link, why: ClientError) -> None:
-        if self._links.get(link.node_id) is link:
-            del self._links[link.node_id]
-            link.session.connection.close()
-            link.session.end(why)
-
-    def acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
-        """Send an answer or a renewal within a moment."""
-        lock.session.acknowledge(lock, ack_type)
-        for link in self._links.values():
-            if link.session is lock.session:
-                self._send_soon(link)
-
-    def auto_acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
-        """Acknowledge a record on the user's behalf, unless it is already answered or the consumer is closed."""
-        if lock.ack_type is None and not self._is_closed:
-            lock.is_automatic = True
-            self.acknowledge(lock, ack_type)
-
-    def put_back_all(self) -> None:
-        """Put back all unanswered records, because the program is exiting for an unrelated reason, such as Ctrl-C."""
-        for link in self._links.values():
-            for lock in list(link.session.locks.values()):
-                self.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
-
-    def _send_soon(self, link: Link) -> None:
-        def send() -> None:
-            link.linger = None
-            if link.session.has_unsent:
-                self._spawn(self._send(link))
-
-        if link.linger is None and link.session.has_unsent:
-            link.linger = self._loop.call_later(0 if client_clock().is_behind else LINGER_S, send)
-
-    async def _send(self, link: Link) -> None:
-        """Wait for the request in flight, and send what is left. The session reports what fails."""
-        async with link.requesting:
-            while link.session.has_unsent:
-                request, sent = link.session.acknowledge_request()
-                if sent:
-                    with contextlib.suppress(ClientError):
-                        await self._exchange(link, request, sent)
-
-    async def flush(self) -> None:
-        """Wait until each acknowledgement so far is confirmed, or reported as failed."""
-        if links := [link for link in self._links.values() if link.session.locks or link.session.has_unsent]:
-            await asyncio.wait([self._spawn(self._send(link)) for link in links])
 
     async def _maintain_locks(self) -> None:
         while True:
             try:
                 await asyncio.sleep(TICK_S)
             except asyncio.CancelledError:
-                locks = (lock for link in self._links.values() for lock in link.session.locks.values())
-                if not self._is_closed and (acknowledged := [lock for lock in locks if lock.ack_type is not None]):
-                    log.error("the consumer ends without close(), so its answer for %s may be lost", acknowledged[0])
+                self.links.report_unconfirmed()
                 raise
 
             now = clocks.steady_s()
             while self._arrived and now >= self._unclaimed_at:
                 _, lock = self._arrived.popleft()
                 if lock.lost is None:
-                    self.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
+                    self.links.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
 
-            for link in list(self._links.values()):
-                if (lost := link.session.connection.lost) is not None:
-                    self._drop(link, lost)
-                else:
-                    link.session.maintain_locks(now)
-                    self._send_soon(link)
+            self.links.maintain(now)
 
     async def close(self, why: Closed) -> None:
         """Send the last acknowledgements, and end the sessions. Ending a session releases its unanswered records."""
         self.end(why)
-        self._is_closed = True
+        self.links.is_closed = True
         self._maintenance.cancel()
         self._errands.cancel()
         self._arrived.clear()
         try:
             await self._errands.stopped()
-            await asyncio.gather(*(self._close(link, why) for link in list(self._links.values())))
+            await self.links.close(why)
         finally:
-            for link in list(self._links.values()):
-                self._drop(link, why)
+            self.links.drop_all(why)
             if self._error is not None:
                 log.error("%s", self._error)
-
-    async def _close(self, link: Link, why: Closed) -> None:
-        async with link.requesting:
-            for lock in link.session.locks.values():
-                if lock.ack_type is None and not lock.is_with_caller:
-                    lock.is_automatic = True
-                    link.session.acknowledge(lock, AcknowledgeType.PUT_BACK)
-        await self._send(link)
-        async with link.requesting:
-            link.session.abandon(why)
-            if link.session.epoch != OPEN:
-                with contextlib.suppress(ClientError):  # closing the connection ends the session too
-                    await self._exchange(link, link.session.close_request(), {})
 
 
 def _is_retriable(problem: ClientError) -> bool:

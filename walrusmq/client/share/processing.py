@@ -161,7 +161,7 @@ class Worker(ProcessCall):
         elif self._queued:
             await self._start_queued()
         elif self._is_alone and not self._is_busy:
-            await self._fetcher.flush()  # the next job may kill the worker
+            await self._fetcher.links.flush()  # the next job may kill the worker
             self._is_alone = False
         elif (room := self._room()) <= 0:
             await self._wait_for_change(clocks.steady_s() + PROBE_S if self._probe_at else math.inf)
@@ -183,7 +183,7 @@ class Worker(ProcessCall):
         changes = self._changes
         due = self._due
         if due is not None:
-            await fetcher.flush()
+            await fetcher.links.flush()
             jobs = await fetcher.next_records(1, 0, only=due)
             self._due = None
         else:
@@ -242,7 +242,7 @@ class Worker(ProcessCall):
         self._hung.update(self._running)
 
     async def _start_queued(self) -> None:
-        await self._fetcher.flush()  # the next job may kill the worker
+        await self._fetcher.links.flush()  # the next job may kill the worker
         self._is_alone = False
         while self._queued and not self._is_alone:
             record, lock = self._queued.pop(0)
@@ -279,7 +279,7 @@ class Worker(ProcessCall):
                 self._fail(error)
         else:
             self._probe_at = None
-            self._fetcher.auto_acknowledge(lock, AcknowledgeType.ACCEPT)
+            self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.ACCEPT)
 
     def _may_begin(self, lock: AcquisitionLock) -> bool:
         """Whether a job is still wanted. Other handlers may have run since it was fetched."""
@@ -309,11 +309,11 @@ class Worker(ProcessCall):
         if delay_s:
             self._waiting[lock] = asyncio.get_running_loop().call_later(delay_s, self._release, lock)
         else:
-            self._fetcher.auto_acknowledge(lock, AcknowledgeType.RELEASE)
+            self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.RELEASE)
 
     def _release(self, lock: AcquisitionLock) -> None:
         del self._waiting[lock]
-        self._fetcher.auto_acknowledge(lock, AcknowledgeType.RELEASE)
+        self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.RELEASE)
         self._note_change()
 
     def _end(self, task: asyncio.Task[None]) -> None:
@@ -334,11 +334,13 @@ class Worker(ProcessCall):
             lock, timer = self._waiting.popitem()
             timer.cancel()
             is_last_next = lock.delivery_count + 1 >= lock.limit.deliveries
-            self._fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK if is_last_next else AcknowledgeType.RELEASE)
+            self._fetcher.links.auto_acknowledge(
+                lock, AcknowledgeType.PUT_BACK if is_last_next else AcknowledgeType.RELEASE
+            )
 
     def _put_back(self, locks: list[AcquisitionLock]) -> None:
         for lock in locks:
-            self._fetcher.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
+            self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
 
     def _give_back(self) -> None:
         self._end_waits()
