@@ -30,11 +30,10 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from walrusmq.protocol.records.batch import decode_batches
 
-#: Without waiting for the other nodes, one response in four arrived before some node had the change.
+#: A response that overtakes its change does so only now and then, so each test repeats its request.
 ROUNDS = 20
 TIMEOUT_MS = 10_000
 TOPIC = 2
-#: Every request waits this long until the connection to the hung node is dropped.
 HANGING_S = 0.5
 """How long a response waits for a hung node."""
 

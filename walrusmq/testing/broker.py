@@ -123,5 +123,5 @@ def stand_in(**arguments: Any) -> Broker:
     """A broker in place of a server outside the test's process. So the test's log handlers don't get its log."""
     broker = Broker(**arguments)
     broker._handle.is_quiet = True
-    broker._is_shared = True
+    broker._share_among_tests()
     return broker

@@ -23,7 +23,8 @@ from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, R
 from walrusmq.testing.process.unpatched import InThread
 from walrusmq.testing.project import PROJECT
 from walrusmq.testing.results import Group, Member, with_ssl_context
-from walrusmq.testing.strict.delays import Choice, Delay, chosen_delays, in_order
+from walrusmq.testing.strict.delays import Choice, Delay, in_order
+from walrusmq.testing.strict.sources import StrictnessSources
 from walrusmq.testing.values import Schema, encode_for_send, load_serializer
 from walrusmq.testing.waits import HOLD_S, Waits, advising
 
@@ -43,10 +44,8 @@ class Controls(Waits):
 
     _noun: str
     """The word for this object in error messages: "broker" or "cluster"."""
-    _own_choice: Choice | None = None
-    """What its arguments say about strictness. A node of a cluster has none."""
-    _is_shared = False
-    """Whether those arguments are pytest's options, over which a test's mark wins."""
+    _strictness: StrictnessSources | None = None
+    """None for a node of a cluster, which follows its cluster."""
 
     def __init__(self, handle: Handle[LocalControls], clock: RemoteClock, *, is_running: bool = False) -> None:
         self._handle = handle
@@ -58,17 +57,21 @@ class Controls(Waits):
 
     def _choose_strictness(self, strict: object, strict_except: str | Iterable[str] | None) -> dict[str, Any]:
         """Keep the test's arguments, and return those for the child. Raises TypeError and ValueError."""
-        self._own_choice = Choice.checked(strict, strict_except)
-        self._projects_choice = PROJECT.choice
-        return PROJECT.arguments(self._own_choice)
+        arguments = Choice.checked(strict, strict_except)
+        self._strictness = StrictnessSources(arguments, PROJECT.choice)
+        return PROJECT.arguments(arguments)
+
+    def _share_among_tests(self) -> None:
+        """Note that this broker's arguments are pytest's options."""
+        assert self._strictness is not None
+        self._strictness.are_arguments_options = True
 
     def _follow_mark(self) -> None:
         """Give a running broker the delays that the present test asks for."""
-        if self._own_choice is None or not (self._is_running and self._handle.is_reachable):
+        if self._strictness is None or not (self._is_running and self._handle.is_reachable):
             return
 
-        first = (PROJECT.mark,) if self._is_shared else ()
-        delays = chosen_delays(*first, self._own_choice, PROJECT.mark, self._projects_choice)
+        delays = self._strictness.delays(PROJECT.mark)
         if delays != self._delays:
             with suppress(ProcessDied):  # the log reports it
                 self._remote.choose_delays(in_order(delays))
@@ -158,8 +161,8 @@ class Controls(Waits):
             raise
 
     def _begin_to_follow_marks(self) -> None:
-        if self._own_choice is not None:
-            self._set_delays(chosen_delays(self._own_choice, self._projects_choice))
+        if self._strictness is not None:
+            self._set_delays(self._strictness.delays())
             self._follow_mark()
             PROJECT.brokers.add(self)
 

@@ -88,7 +88,7 @@ def session_broker(config: pytest.Config) -> Iterator[Broker]:
         yield config.stash[_BROKER]
     elif _PORTS not in config.stash:
         broker = Broker(**_settings(config))
-        broker._is_shared = True
+        broker._share_among_tests()
         with broker:
             yield broker
     else:

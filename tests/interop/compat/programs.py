@@ -16,9 +16,9 @@ from pathlib import Path
 from interop.compat.scenarios import MISSING, NOT_IN_CLIENT, PASSED
 
 FOLDER = Path(__file__).parent
-#:  A scenario waits up to 30 s for each step. A healthy one takes a few seconds in total.
+#: A scenario waits up to 30 s for each step. A healthy one takes a few seconds in total.
 RUN_TIMEOUT_S = 100
-#: Fetching and compiling everything for the first time took 75 s (Go) on two cores.
+#: A first build also downloads and compiles its dependencies.
 BUILD_TIMEOUT_S = 600
 #: Status of a ``build.sh`` that couldn't fetch what it needs.
 NOT_FETCHED = 3
