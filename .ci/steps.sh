@@ -81,6 +81,8 @@ install_programs_and_docker() {
   command -v nginx >/dev/null || missing+=(nginx-light)
   command -v kubectl >/dev/null || missing+=(kubernetes-client)
   command -v systemd-analyze >/dev/null || missing+=(systemd)
+  command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
+  command -v mkfs.ext4 >/dev/null || missing+=(e2fsprogs)
   command -v gcc >/dev/null || missing+=(gcc libc6-dev)
   command -v podman >/dev/null || missing+=(podman runc)
   command -v slirp4netns >/dev/null || missing+=(slirp4netns)

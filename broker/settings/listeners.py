@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from itertools import combinations, count
 from typing import Any, NamedTuple, Protocol
 
@@ -137,6 +138,21 @@ def follow_listeners(settings: Settings) -> None:
         settings.advertised_listener = main.advertised
         settings.sources["advertised.listener"] = settings.source("advertised.listeners")
         settings.given_as["advertised.listener"] = "advertised.listeners"
+
+
+def displaced_lists(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Each of Kafka's lists whose main address gave way to our setting for one address, with that setting."""
+    main, *others = settings.client_listeners
+    named = _parse_named_addresses(settings, "listeners")
+    is_renamed = main.name == LISTEN and all(other.name != PLAINTEXT for other in others)
+    kafkas_name = PLAINTEXT if is_renamed else main.name
+
+    if is_renamed and named.get(PLAINTEXT, main.address) != main.address:
+        yield "listeners", LISTEN
+
+    advertised = _parse_named_addresses(settings, "advertised.listeners").get(kafkas_name, main.advertised)
+    if advertised != main.advertised and _lead(settings, "advertised.listener", "advertised.listeners") > 0:
+        yield "advertised.listeners", "advertised.listener"
 
 
 def complete_address(settings: Settings, key: str, reached_at: HostPort) -> HostPort:

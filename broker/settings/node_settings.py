@@ -163,6 +163,8 @@ class Settings(
 
         if settings.file and not properties:
             settings._adopt_file(settings.file)
+        in_file = settings._given_values()
+
         settings._set_all(read_variables(environ, SETTINGS), Source.ENVIRONMENT)
         settings._set_all(as_texts(given or {}), Source.FLAG)
         if settings.without_effect:
@@ -181,6 +183,7 @@ class Settings(
             settings.sources["remote.storage.url"] = settings.sources["restore"]
 
         settings._refuse_contradictions()
+        settings._note_overrides(in_file)
         return settings
 
     @property
@@ -321,6 +324,27 @@ class Settings(
 
         self._set_all(read_settings_file(path), Source.FILE)
 
+    def _given_values(self) -> dict[str, object]:
+        """The values that were given so far, by dotted name, in a form that can be compared."""
+        values = {name: self.value(name) for name in self.sources}
+        for listener, own in self.of_listeners.items():
+            values |= {_listener_setting(listener, name): value for name, value in own.items()}
+
+        return {name: value.text if isinstance(value, HiddenText) else value for name, value in values.items()}
+
+    def _note_overrides(self, in_file: Mapping[str, object]) -> None:
+        """Name each setting of a TOML file that a variable or a flag has changed. Its value may be a secret."""
+        in_force = self._given_values()
+        winners = {name: name for name, value in in_file.items() if in_force.get(name) != value}
+        winners |= {
+            name: winner for name, winner in listening.displaced_lists(self) if self.source(name) is Source.FILE
+        }
+
+        for name, winner in winners.items():
+            source, where = self._origins.get(self.given_as.get(winner, winner), (None, ""))
+            if source in (Source.ENVIRONMENT, Source.FLAG) and where != IMAGE_ORIGIN:
+                self.notes.append((logging.WARNING, f"{name} (file {self.file}) is overridden by {where}"))
+
     def _load_kafka_setup(self, environ: Mapping[str, str], properties: str | None) -> None:
         """Add Kafka's properties and variables, and our container image's defaults. Our own settings have priority."""
         is_in_image = is_switched_on(environ, IMAGE_VARIABLE)
@@ -333,9 +357,7 @@ class Settings(
         # The container image's default data folder counts as a variable, so it wins over a TOML file.
         own = {name for name, source in self.sources.items() if source is not Source.FILE}
         of_listeners = {
-            f"listener.name.{listener.lower().replace('_', '.')}.{name}"
-            for listener, values in self.of_listeners.items()
-            for name in values
+            _listener_setting(listener, name) for listener, values in self.of_listeners.items() for name in values
         }
 
         # Earlier container images ignored WALRUS_LOG_DIRS, so the data may be in the image's default folder.
@@ -416,6 +438,7 @@ class Settings(
         if override := listening.OVERRIDE.fullmatch(given_name):
             if (value := read_value(SETTINGS[override[2]], given_name, text, source, where)) is not UNSET:
                 self.of_listeners.setdefault(listening.override_name(override[1]), {})[override[2]] = value
+                self._origins[_listener_setting(override[1], override[2])] = (source, where)
             return
 
         name = KAFKAS_NAMES.get(given_name, given_name)
@@ -465,6 +488,11 @@ class Settings(
                     f"{name} is {self.text(name)} ({self.origin(name)}) and fsync is batch ({self.origin('fsync')}): "
                     f"batch syncs before each acknowledgement anyway, so set only one of the two"
                 )
+
+
+def _listener_setting(listener: str, name: str) -> str:
+    """The dotted name of a listener's own setting, however the listener's name was spelt."""
+    return f"listener.name.{listening.override_name(listener).lower().replace('_', '.')}.{name}"
 
 
 def _declared_setting(field: dataclasses.Field[Any], section_scope: Scope) -> Setting:

@@ -1,6 +1,7 @@
 """``docs/guides/three-machines.md`` works with a real nginx and Prometheus.
 
 Only addresses, folders and the scrape interval differ from the page, and systemd isn't used.
+``tests/containers/test_systemd_service.py`` runs the page's steps for systemd.
 """
 
 from __future__ import annotations
