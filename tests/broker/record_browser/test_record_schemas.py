@@ -4,6 +4,7 @@ import base64
 import json
 import subprocess
 import sys
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -143,7 +144,9 @@ async def test_a_topics_schema_comes_with_the_version_before_it(tmp_path, outsid
         assert (await get(node, "/schemas?topic=t", headers="X-Forwarded-For: 192.0.2.1\r\n"))[0] == 403
 
 
-async def test_the_clusters_own_registry_is_asked_with_the_viewers_rights(tmp_path):
+async def test_the_clusters_own_registry_is_asked_with_the_viewers_rights(tmp_path, monkeypatch):
+    parsed = AsyncMock(wraps=record_schemas.parsed)
+    monkeypatch.setattr(record_schemas, "parsed", parsed)
     issuer, port = Issuer(tmp_path), free_port()
     given = issuer.settings() | {"authorizer": "standard", "super_users": "User:ada"}
     given |= {"schema_registry": True, "schema_registry_listen": f"127.0.0.1:{port}"}
@@ -159,6 +162,7 @@ async def test_the_clusters_own_registry_is_asked_with_the_viewers_rights(tmp_pa
         await add_acls(node.proposer, [Acl.allow("bob", "read", topic="t")])
         assert decoded(await browse(node, headers=as_ada)) == [TEA_JSON, TEA_JSON]
         assert decoded(await browse(node, headers=as_bob)) == [TEA_JSON, None]
+        assert parsed.await_count == 3, "what was parsed with one viewer's rights isn't used for another"
         (subject,) = (await ask(node, "/schemas?topic=t", as_bob))["subjects"]
         assert (subject["subject"], subject["shown"]["id"]) == ("t-value", own)
 

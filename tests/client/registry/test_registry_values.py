@@ -20,6 +20,10 @@ from walrusmq.client import (
     TopicPartition,
     Unreadable,
 )
+from walrusmq.client.registry.serializers import UNKNOWN_FOR_S
+from walrusmq.runtime.timing import clocks
+from walrusmq.schemas.framing import frame
+from walrusmq.schemas.schema import DoesNotFit
 
 INT, DOWN = (200, {"schema": '"int"'}), (503, {"error_code": 50301, "message": "no leader"})
 
@@ -170,3 +174,20 @@ async def test_a_share_consumer_gets_a_record_again_after_the_registry_refused(w
             await read()
         await read()
     assert found == [4]
+
+
+async def test_a_schema_that_was_unknown_is_asked_for_again_after_a_while(monkeypatch):
+    now_s = [0.0]
+    monkeypatch.setattr(clocks, "steady_s", lambda: now_s[0])
+    data = frame(1, b"\x06tea")
+    with planned_registry() as server:
+        server.by_path["/schemas/ids/1"] = 404, {"error_code": 40403, "message": "Schema not found"}
+        deserializer = SchemaDeserializer(server.url)
+        with pytest.raises(DoesNotFit):
+            await deserializer.decode(data)
+
+        server.by_path["/schemas/ids/1"] = 200, {"schema": '"string"'}
+        now_s[0] += UNKNOWN_FOR_S - 1
+        assert deserializer.missing(data) is None
+        now_s[0] += 2
+        assert await deserializer.decode(data) == "tea"

@@ -13,6 +13,7 @@ from walrusmq.broker.handlers.cluster_view import failover_waits, listed_nodes
 from walrusmq.broker.handlers.metadata import metadata
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, NewPartition, RolloverSegment, SetFeatureLevel
 from walrusmq.broker.metadata.members import confirmations
+from walrusmq.protocol.errors import CoordinatorLoadInProgress
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -63,6 +64,25 @@ async def test_a_lasting_outage_is_reported_and_delays_no_later_answer(monkeypat
     node.join(2)
     assert await leader(node, "led") == -1
     assert not node.failovers.is_under_way(node.image.topics_by_name["led"].partitions[0])
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+async def test_a_listing_is_refused_only_while_a_failover_is_fresh(virtual_time, is_dead: bool) -> None:
+    node = with_topics()
+    waits = failover_waits.FailoverWaits(node.image, lambda _: True, node.slicer, asyncio.get_running_loop().time)
+    if is_dead:
+        node.apply(EndSession(node_id=2, incarnation=node.image.nodes[2].incarnation))
+
+    refused = []
+    for moment in ("at once", "just in time", "later"):
+        for name in ("led", "followed", "single", "unknown"):
+            try:
+                waits.check_listable(name)
+            except CoordinatorLoadInProgress:
+                refused.append((name, moment))
+        await asyncio.sleep(0.9 * failover_waits.REFUSE_LISTINGS_S)
+
+    assert refused == [("led", "at once"), ("led", "just in time")] * is_dead
 
 
 async def test_librdkafka_sees_a_dead_node_for_a_while_once_there_are_transactions(monkeypatch) -> None:
