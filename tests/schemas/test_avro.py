@@ -461,6 +461,8 @@ RENAMED = record(field("old", "int", aliases=["a"]), field("a", "int", default=7
         (PRICE, "string", "12.50", Decimal("12.50")),
         (["null", PRICE], ["null", "string"], "-0.125", Decimal("-0.125")),
         ("string", PRICE, Decimal("11.06"), "11.06"),
+        (PRICE, "bytes", b"\x04R", Decimal("11.06")),
+        (PRICE, PRICE, Decimal("0.49"), Decimal("0.49")),
         ("bytes", PRICE, Decimal("11.06"), b"\x04R"),
         (logical("timestamp-nanos", "long"), logical("timestamp-nanos", "long"), 5, 5),
         (logical("varchar", "string"), logical("char", "string"), "a", "a"),

@@ -21,6 +21,8 @@ from walrusmq.schemas.limits import Budget
 
 _BINARY = ("decimal", "big-decimal", "duration")
 """The logical types whose bytes are no text, and mean nothing without their type."""
+_SPELLED_NUMBER = re.compile(rb"[-+0-9][0-9.,]+[0-9]")
+"""About one in 10,000 decimals of three bytes looks like this by chance, and far fewer of any other size."""
 _DIGITS = re.compile(rf"[-+]?[0-9]{{1,{logical.MAX_PRECISION}}}(?:\.[0-9]{{1,{logical.MAX_PRECISION}}})?")
 
 
@@ -55,13 +57,22 @@ class Resolver(Decoder):
         """A decimal's bytes aren't its digits, so Avro's promotion between bytes and text would make up a value."""
         if _is_text(reader) and logical.logical_type(writer) == "decimal":
             return logical.to_json("decimal", logical.from_stored("decimal", writer, self._simple(writer)))
-        if not (_is_text(writer) and logical.logical_type(reader) == "decimal"):
-            return self._presented(_meaning(reader, writer), self._promoted(reader, writer))
+        if _is_text(writer) and logical.logical_type(reader) == "decimal":
+            return self._decimal_in_text()
 
+        meaning = _meaning(reader, writer)
+        value = self._promoted(reader, writer)
+        if _takes_plain_bytes(reader, writer) and _SPELLED_NUMBER.fullmatch(value):
+            raise TypeMismatch(
+                f"the reader's decimal can't read the writer's {writer}, which spell {shown(value.decode())}"
+            )
+        return self._presented(meaning, value)
+
+    def _decimal_in_text(self) -> Decimal | str:
         text = self._string()
         if not _DIGITS.fullmatch(text):
             raise TypeMismatch(f"the reader's decimal can't read the writer's text {shown(text)}")
-        return logical.to_json("decimal", Decimal(text)) if self._as_json else Decimal(text)
+        return f"{Decimal(text):f}" if self._as_json else Decimal(text)
 
     def _matching(self, reader: Type, writer: Type) -> Type:
         """The reader's type, or its branch, that takes the writer's value. Raises ``TypeMismatch``."""
@@ -147,13 +158,13 @@ def _meaning(reader: Type, writer: Type) -> Type:
     """The type that says what a stored value means. Raises ``TypeMismatch`` if the reader's would change that.
 
     If both have a logical type, only the writer's knows the unit or the scale: 12.50 must not become 1.250. A reader
-    may give a plain number a unit. But plain bytes could be anything, such as the digits of a price.
+    may give a meaning to a plain number or to plain bytes, but not to text.
     """
     wanted = logical.declared_type(reader)
     written = logical.declared_type(writer)
     if wanted is None and not (written in _BINARY and reader.kind == "string"):
         return reader
-    if written is None and wanted not in _BINARY:
+    if written is None and not (wanted in _BINARY and writer.kind == "string"):
         return reader
 
     converted = logical.logical_type(reader), logical.logical_type(writer)
@@ -161,6 +172,10 @@ def _meaning(reader: Type, writer: Type) -> Type:
     if wanted == written or (len(families) == 1 and None not in families):
         return writer
     raise TypeMismatch(f"the reader's {wanted or reader} can't read the writer's {written or writer}")
+
+
+def _takes_plain_bytes(reader: Type, writer: Type) -> bool:
+    return logical.logical_type(reader) == "decimal" and logical.declared_type(writer) is None
 
 
 def _is_text(type_: Type) -> bool:
