@@ -67,7 +67,7 @@ async def test_applying_many_commands_yields_to_the_event_loop() -> None:
     await log.stop()
 
 
-async def test_a_stop_waits_for_committed_commands_to_be_applied() -> None:
+async def test_a_stop_waits_for_committed_commands_to_be_applied(virtual_time) -> None:
     disk = LossyDisk()
     log, journal = await started(disk)
     journal.on_apply = lambda payload: time.sleep(SLICE_S)

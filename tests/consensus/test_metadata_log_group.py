@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -41,7 +40,7 @@ async def test_commands_from_any_member_are_applied_everywhere_in_the_same_order
         assert sorted(group.journals[1].applied) == sorted(commands)
 
 
-async def test_members_reserve_space_for_catching_up_as_soon_as_they_have_joined() -> None:
+async def test_members_reserve_space_for_catching_up_as_soon_as_they_have_joined(virtual_time) -> None:
     async with running_group() as group:
         assert (group.disks[1].size_of(f"{FOLDER}/reserve") or 0) < CATCH_UP_BYTES
         await group.grow(2, 3)
@@ -292,16 +291,16 @@ async def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
         assert group.logs[successor].core.accepts_proposals
 
 
-async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() -> None:
+async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues(virtual_time) -> None:
     async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
         dead = group.followers()[0].core.node_id
         group.cut_off.add(dead)
-        began_s = time.monotonic()
+        began_s = virtual_time.elapsed_s
         answer = leader.propose(b"meanwhile")
         await leader.transfer_leadership({dead}, 0.1)
-        assert time.monotonic() - began_s < PATIENCE_S
+        assert virtual_time.elapsed_s - began_s < PATIENCE_S
         assert await answer == b"done meanwhile"
         assert await leader.propose(b"later") == b"done later"
         assert leader.core.leadership is not None

@@ -99,7 +99,7 @@ async def test_lag_in_seconds_is_the_age_of_the_oldest_unread_record(tmp_path: P
 
 
 async def test_lag_in_seconds_works_for_remote_segments_and_is_logged_once(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+    virtual_time, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "walrusmq.groups")
     async with three_nodes(tmp_path, **LONG_LEASES) as nodes, Admin(nodes[0].bootstrap_servers) as admin:

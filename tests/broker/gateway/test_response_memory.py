@@ -15,6 +15,7 @@ from support.nodes.embedded_clusters import put, three_nodes
 from support.systems import needs_files
 from support.timing.clocks import StoppedClock
 from support.timing.long_leases import LONG_LEASES
+from support.timing.virtual_time import VirtualTime
 from support.waiting import until
 
 from walrusmq.broker.gateway import response_memory
@@ -33,7 +34,14 @@ SETTINGS = {"gateway_listen": 0, **LONG_LEASES, "fsync": "never", "group_initial
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def nodes(tmp_path_factory):
+async def module_time():
+    """Tracing the memory makes these tests slow. In virtual time, only a real stall runs into a time limit."""
+    with VirtualTime() as time:
+        yield time
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(module_time, tmp_path_factory):
     async with three_nodes(tmp_path_factory.mktemp("nodes"), max_buffered_bytes=LIMIT_BYTES, **SETTINGS) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             for topic in ("large", "small", "empty"):

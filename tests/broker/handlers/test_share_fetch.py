@@ -1,7 +1,6 @@
 """ShareFetch: how much it acquires, how long it waits, and what its response lists."""
 
 import asyncio
-import time
 import weakref
 
 import pytest
@@ -113,11 +112,13 @@ async def test_a_response_has_the_groups_lock_duration_and_on_request_its_delive
         assert (response.acquisition_lock_timeout_ms, part.acquired_records[0].delivery_limit) == (20_000, limit)
 
 
-async def test_a_wait_ends_at_the_fetchs_time_or_at_the_nodes_limit_and_leaves_nothing_behind(node, a, monkeypatch):
+async def test_a_wait_ends_at_the_fetchs_time_or_at_the_nodes_limit_and_leaves_nothing_behind(
+    virtual_time, node, a, monkeypatch
+):
     await a.fetch()
-    began_s = time.monotonic()
+    began_s = virtual_time.elapsed_s
     assert parts_of(await a.fetch(max_wait_ms=30)) == []
-    assert time.monotonic() - began_s > 0.02
+    assert virtual_time.elapsed_s - began_s > 0.02
 
     assert parts_of(await a.fetch(max_wait_ms=FOREVER_MS, min_bytes=0)) == []
 
@@ -224,7 +225,9 @@ async def test_an_error_is_reported_at_once_but_not_twice_in_a_row(node, monkeyp
         assert parts_of(await a.fetch(max_wait_ms=FOREVER_MS))
 
 
-async def test_a_partition_that_keeps_failing_does_not_cut_the_pause_between_errors_short(node, monkeypatch):
+async def test_a_partition_that_keeps_failing_does_not_cut_the_pause_between_errors_short(
+    virtual_time, node, monkeypatch
+):
     monkeypatch.setattr(share_fetch, "ERROR_WAIT_MS", 30)
     async with await Sharer.at(node) as a:
         await a.fetch()
@@ -232,10 +235,10 @@ async def test_a_partition_that_keeps_failing_does_not_cut_the_pause_between_err
             patch.setattr(type(node.led.get("t", 0)), "may_have_moved", True)
             await a.fetch()
 
-            began_s = time.monotonic()
+            began_s = virtual_time.elapsed_s
             (part,) = parts_of(await a.fetch(max_wait_ms=FOREVER_MS))
         assert part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
-        assert time.monotonic() - began_s > 0.02
+        assert virtual_time.elapsed_s - began_s > 0.02
 
 
 async def test_each_new_connection_of_a_member_ends_the_wait_on_the_one_before(node):

@@ -63,7 +63,7 @@ async def test_a_hundred_starts_and_stops_leave_no_thread_task_socket_or_file(tm
     assert Belongings.now() == before
 
 
-async def test_a_stopped_node_is_not_kept_in_memory(tmp_path: Path) -> None:
+async def test_a_stopped_node_is_not_kept_in_memory(virtual_time, tmp_path: Path) -> None:
     await live(tmp_path)
     node = Node(settings(tmp_path))
     await node.start()

@@ -1,6 +1,5 @@
 """The records that the page shows count once against the viewer's quota for fetching."""
 
-import time
 from base64 import b64encode
 
 import pytest
@@ -21,18 +20,18 @@ async def prepare(node, rate, **login):
         await admin.alter_quotas({"consumer_byte_rate": rate}, client_id="walrusmq-page")
 
 
-async def test_a_page_over_the_quota_is_delayed_and_counted(tmp_path, monkeypatch):
+async def test_a_page_over_the_quota_is_delayed_and_counted(virtual_time, tmp_path, monkeypatch):
     charges_s = []
     monkeypatch.setattr(pages, "MAX_PAUSE_S", 0.05)
     async with node_with_logins(tmp_path) as node:
         await prepare(node, 1, **ADA)
         node.metrics.throttled_seconds["consumer_byte_rate",] = 1
         charge = node.services.meters.charge
-        node.services.meters.charge = lambda *given: charges_s.append(time.monotonic()) or charge(*given)
+        node.services.meters.charge = lambda *given: charges_s.append(virtual_time.elapsed_s) or charge(*given)
 
         status, _, body = await get(node, "/records?topic=t", headers=AS_ADA)
         (charged_at_s,) = charges_s
-        assert time.monotonic() - charged_at_s > 0.04
+        assert virtual_time.elapsed_s - charged_at_s > 0.04
         assert status == 200
         assert node.metrics.throttled_seconds == {("consumer_byte_rate",): pytest.approx(len(body.encode()))}
 

@@ -53,7 +53,7 @@ async def test_segments_missing_from_the_metadata_are_recovered(
     assert "the metadata was older than the files of t-0: recorded the segments found on disk (3)" in caplog.text
 
 
-async def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Path) -> None:
+async def test_a_compaction_missing_from_the_metadata_is_recovered(virtual_time, tmp_path: Path) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
 
     async with running_node(data) as node, await Wire.to(node) as wire:

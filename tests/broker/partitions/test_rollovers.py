@@ -87,7 +87,7 @@ async def test_an_append_rolls_over_at_twice_the_entry_limit_without_the_monitor
         assert node.metrics.rollovers == {"entries": 1}
 
 
-async def test_the_monitor_rolls_over_at_the_entry_limit(tmp_path: Path) -> None:
+async def test_the_monitor_rolls_over_at_the_entry_limit(virtual_time, tmp_path: Path) -> None:
     async with running_node(tmp_path, monitor_check_ms=5) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", walrus_segment_entries="10")
         for _ in range(9):

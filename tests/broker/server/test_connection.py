@@ -290,7 +290,7 @@ async def test_a_frame_is_not_allocated_in_full_before_it_arrives(tmp_path: Path
             wire.writer.close()
 
 
-async def test_an_incomplete_request_times_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_incomplete_request_times_out(virtual_time, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with running_node(tmp_path, connections_max_idle_ms=300) as node, await Wire.to(node) as slow:
         slow.writer.write(struct.pack(">i", 1000))
 

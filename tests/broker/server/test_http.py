@@ -6,7 +6,6 @@ import asyncio
 import gc
 import socket
 import threading
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
@@ -321,15 +320,15 @@ async def test_new_connections_get_503_while_all_others_are_busy() -> None:
         await server.stop()
 
 
-async def test_a_flood_of_garbage_is_one_log_line(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_flood_of_garbage_is_one_log_line(virtual_time, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "walrusmq.http")
-    began_s = time.monotonic()
+    began_s = virtual_time.elapsed_s
 
     async with serving() as server:
         for _ in range(20):
             assert (await exchange(server, b"\x16\x03\x01")).startswith(b"HTTP/1.1 400 ")
     line, *later = [record.getMessage() for record in caplog.records]
-    assert len(later) <= time.monotonic() - began_s, "one more for each second that it has taken"
+    assert len(later) <= virtual_time.elapsed_s - began_s, "one more for each second that it has taken"
     assert line.startswith("refused ")
     assert " on the HTTP port: " in line
     assert "not an HTTP request" in line

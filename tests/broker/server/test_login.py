@@ -6,7 +6,6 @@ import asyncio
 import logging
 import random
 import threading
-import time
 from base64 import b64decode
 
 import pytest
@@ -357,21 +356,23 @@ async def test_a_late_login_takes_nobodys_place(tmp_path, late_at_once, monkeypa
         assert node.metrics.connections_refused == {"login.timeout.ms": 1}
 
 
-async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(tmp_path, caplog, monkeypatch):
+async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(
+    virtual_time, tmp_path, caplog, monkeypatch
+):
     monkeypatch.setattr(logins, "FAILURES_PER_S", 0.01)  # none is forgiven during the test
     async with node_with_logins(tmp_path, connection_failed_authentication_delay_ms=30) as node:
-        service, began = node.services.logins, time.monotonic()
+        service, began = node.services.logins, virtual_time.elapsed_s
         with pytest.raises(SaslAuthenticationFailed):
             await service.check_password("ada", "wrong", "guesser")
-        assert time.monotonic() - began >= 0.029
+        assert virtual_time.elapsed_s - began >= 0.029
         assert "a login from guesser failed (PLAIN): wrong password for the user 'ada'" in caplog.text
         guesses = (service.check_token("wrong", "guesser") for _ in range(500))
         await asyncio.gather(*guesses, return_exceptions=True)
         assert sum(node.metrics.failed_logins.values()) == 501
-        assert caplog.text.count("a login from") <= (time.monotonic() - began + 1) * logins.LINES_PER_S
-        began = time.monotonic()
+        assert caplog.text.count("a login from") <= (virtual_time.elapsed_s - began + 1) * logins.LINES_PER_S
+        began = virtual_time.elapsed_s
         assert await service.check_password("ada", PASSWORD, "guesser") == "User:ada"
-        assert time.monotonic() - began >= 0.299
+        assert virtual_time.elapsed_s - began >= 0.299
 
 
 @pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)

@@ -1,7 +1,6 @@
 """While a quota pauses a connection, none of its requests begins, and it isn't taken for idle."""
 
 import math
-import time
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
@@ -83,13 +82,13 @@ async def test_reading_stays_paused_if_the_last_of_the_waiting_requests_exceeds_
     assert await begun_writes(node) == 1
 
 
-async def test_a_pause_ends_by_itself(node, wire):
+async def test_a_pause_ends_by_itself(virtual_time, node, wire):
     await limit(node, len(LARGE_BATCH) - 2500)
-    began_s = time.monotonic()
+    began_s = virtual_time.elapsed_s
     await wire.ask(LARGE, 9)
 
     await wire.ask(METADATA, 9)
-    assert time.monotonic() - began_s > 0.04
+    assert virtual_time.elapsed_s - began_s > 0.04
 
 
 async def test_a_change_of_the_acls_ends_no_pause(node, wire):

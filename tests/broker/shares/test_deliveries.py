@@ -109,7 +109,7 @@ async def test_waiting_members_are_served_in_the_order_in_which_they_came(node: 
         member.wire.writer.close()
 
 
-async def test_a_session_takes_from_its_partitions_in_turn(node: Node) -> None:
+async def test_a_session_takes_from_its_partitions_in_turn(virtual_time, node: Node) -> None:
     async with await Sharer.at(node, partitions=[0, 1]) as a, asyncio.timeout(PATIENCE_S):
         while any(part.error_code for part in parts_of(await a.fetch(max_wait_ms=0))):  # noqa: ASYNC110
             await asyncio.sleep(0.01)  # a queue is still loading

@@ -130,7 +130,7 @@ async def test_a_deleted_topic_needs_no_marker(tmp_path: Path) -> None:
 
 
 async def test_without_a_coordinator_nothing_is_written_and_nothing_is_aborted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    virtual_time, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(overdue, "OVERDUE_MS", 0)
     async with cluster(tmp_path, adds=True, **ONE_REPLICA) as (nodes, producer):

@@ -144,7 +144,7 @@ async def test_an_unfinished_hello_times_out(start: bytes) -> None:
         assert living.transport.counters.connections_refused == {"slow_hello": 1}
 
 
-async def test_a_trickled_hello_times_out_without_growing_the_buffer() -> None:
+async def test_a_trickled_hello_times_out_without_growing_the_buffer(virtual_time) -> None:
     async with node(times=SHORT_HELLO) as living, RawDialer.to(living.address) as slow:
         slow.send(struct.pack(">i", 4000))
         began = asyncio.get_running_loop().time()

@@ -141,7 +141,7 @@ async def test_an_exception_in_the_receiver_only_drops_one_connection(caplog: py
     await stop_all(list(nodes))
 
 
-async def test_a_slow_request_times_out_without_closing_the_connection() -> None:
+async def test_a_slow_request_times_out_without_closing_the_connection(virtual_time) -> None:
     nodes = one, other = await cluster(2)
     gate = asyncio.Event()
 

@@ -66,7 +66,7 @@ async def test_a_call_hangs_after_the_timeout_and_until_it_returns(disk: CrashDi
     [(errno.EIO, True), (errno.EROFS, True), (errno.ENOSPC, False), (errno.EDQUOT, False), (errno.EMFILE, False)],
 )
 async def test_a_failed_write_makes_it_sick_unless_a_limit_was_the_reason(
-    disk: CrashDisk, health: DiskHealth, error: int, is_sick: bool
+    virtual_time, disk: CrashDisk, health: DiskHealth, error: int, is_sick: bool
 ) -> None:
     with sick(disk, WRITES, error):
         with pytest.raises(OSError, match=str(error)):

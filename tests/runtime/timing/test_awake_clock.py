@@ -1,7 +1,6 @@
 """The awake clock leaves out the time in which its process didn't run."""
 
 import asyncio
-import time
 
 import pytest
 from support.timing.clocks import StoppedClock
@@ -24,13 +23,13 @@ async def test_only_one_step_of_a_pause_counts_while_the_clock_is_started():
     assert awake.paused_s() == pytest.approx(3_600 - MAX_STEP_S)
 
 
-async def test_a_timeout_outlasts_a_pause_and_expires_later():
-    awake, iterations = AwakeClock(time.monotonic, max_step_s=0.005), 0
+async def test_a_timeout_outlasts_a_pause_and_expires_later(virtual_time):
+    awake, iterations = AwakeClock(asyncio.get_running_loop().time, max_step_s=0.005), 0
 
     async def wait() -> None:
         nonlocal iterations
         async with awake.timeout(0.1):
-            time.sleep(0.15)  # noqa: ASYNC251 (this is the pause)
+            virtual_time.block(0.15)
             while True:
                 await asyncio.sleep(0.005)
                 awake.monotonic()

@@ -140,7 +140,7 @@ async def test_a_group_that_fails_does_not_keep_the_others_from_ringing() -> Non
 
 
 @pytest.mark.parametrize("ending", ["forget", "stop"])
-async def test_a_forgotten_or_stopped_alarm_does_not_ring(ending: str) -> None:
+async def test_a_forgotten_or_stopped_alarm_does_not_ring(virtual_time, ending: str) -> None:
     bench = Bench()
     bench.alarms.arm("g", bench.now_ms)
     if ending == "forget":

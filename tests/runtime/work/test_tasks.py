@@ -41,7 +41,7 @@ async def test_concurrent_callers_share_a_result_and_a_later_one_gets_a_new_one(
     assert await shared.outcome("a", work) == 3
 
 
-async def test_cancelling_one_caller_does_not_affect_the_others() -> None:
+async def test_cancelling_one_caller_does_not_affect_the_others(virtual_time) -> None:
     shared, work = SharedWork(), Work()
     impatient = asyncio.create_task(shared.outcome("a", work))
     patient = asyncio.create_task(shared.outcome("a", work))

@@ -166,7 +166,7 @@ async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_
     await store.stop()
 
 
-async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(tmp_path: Path) -> None:
+async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(virtual_time, tmp_path: Path) -> None:
     """Its bytes are in the file until the seal cuts them off, so a crash could bring it back."""
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)

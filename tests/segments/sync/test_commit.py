@@ -94,7 +94,7 @@ async def test_a_sync_covers_what_was_written_before_it_began_and_no_more(tmp_pa
     bench.pool.close()
 
 
-async def test_urgent_syncs_run_before_interval_syncs(tmp_path: Path) -> None:
+async def test_urgent_syncs_run_before_interval_syncs(virtual_time, tmp_path: Path) -> None:
     bench = Bench(tmp_path, interval_ms=1)
     dirty = [bench.log(f"dirty {number}") for number in range(5)]
     urgent = bench.log("urgent")
@@ -195,7 +195,7 @@ async def test_an_unexpected_exception_is_reported_as_a_failed_sync(
     bench.pool.close()
 
 
-async def test_a_forgotten_log_is_not_synced(tmp_path: Path) -> None:
+async def test_a_forgotten_log_is_not_synced(virtual_time, tmp_path: Path) -> None:
     bench = Bench(tmp_path, interval_ms=1)
     log = bench.log("a")
     bench.write(log)

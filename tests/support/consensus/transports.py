@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -21,6 +20,7 @@ from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
 from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 
 QUICK = TransportTimes(
@@ -69,7 +69,7 @@ class Node:
             secret=self._secret,
             limits=self._limits,
             times=self._times,
-            awake=AwakeClock(time.monotonic, MAX_TIMER_GAP_S),
+            awake=AwakeClock(clocks.steady_s, MAX_TIMER_GAP_S),
         )
 
     async def start(self) -> Node:
