@@ -39,7 +39,7 @@ def test_every_generator_is_used_in_a_page(generate: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_every_file_and_heading_that_a_page_links_to_exists(page: Path) -> None:
-    text = page.read_text()
+    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     links = re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", text)
     pictures = [(name, "") for name in re.findall(r'\bsrc(?:set)?="([^":]+)"', text)]
 

@@ -97,10 +97,10 @@ def _listed(entries: Set[Entry]) -> list[str]:
 def _commands(entries: Set[Entry], address: str) -> list[str]:
     """Groups come first, because one can vanish with its topics."""
     lines = []
-    for kind in "group", "topic":
+    for kind, verb in ("group", "groups delete"), ("topic", "topics delete"):
         if names := _names_of(kind, entries):
             try:
-                lines.append(f"  {command_line(f'{kind}s delete', names, ['-b', address])}")
+                lines.append(f"  {command_line(verb, names, ['-b', address])}")
             except UnsafeWord:
-                lines.append(f"  walrusmq {kind}s delete (a name can't be written safely for a shell)")
+                lines.append(f"  walrusmq {verb} (a name can't be written safely for a shell)")
     return lines
