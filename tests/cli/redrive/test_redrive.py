@@ -343,3 +343,52 @@ def test_the_unmarked_copies_of_an_older_client_are_told_apart_by_their_origins(
     assert (said.out, "Left out 21 records" in said.err) == ("sent 1 letter to older, 1 letter to plain\n", True)
     assert [record.value for record in broker.records("older")] == [b"given up"]
     assert run("older").out == "sent no letters\n"
+
+
+def fail_in_turn(broker: Broker, topic: str, *, rounds: int) -> None:
+    """Make letters of "good" and "bad". Then another consumer reads them ``rounds`` times, and handles "good"."""
+
+    async def handle(record):
+        if record.topic == topic or record.value == b"bad":
+            raise ValueError("no")
+
+    async def work():
+        for name in topic, *[f"dlq.{topic}"] * rounds:
+            async with Consumer(broker.bootstrap_servers, name, group=name) as consumer:
+                await consumer.process(handle, dead_letter=f"dlq.{topic}", until="end")
+
+    broker.send(topic, "bad")
+    broker.send(topic, "good")
+    asyncio.run(work())
+
+
+def test_the_letters_that_a_worker_of_its_own_has_retried_are_left_out(broker, run, monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.dead_letters.LAST_WAIT_S", 0.001)
+    monkeypatch.setattr("walrusmq.cli.redrive.retry_topics.MAX_SURVEYED_OFFSETS", 3)
+    fail_in_turn(broker, "worked", rounds=19)
+
+    run("worked")
+
+    assert values_in(broker, "worked")[2:] == [b"bad"]
+
+
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_one_run_over_a_dead_letter_topic_keeps_no_letter_from_returning(broker, run, monkeypatch, is_marked):
+    topic = f"rerun-{is_marked}"
+    if not is_marked:
+        monkeypatch.setattr("walrusmq.client.consumer.dead_letters.DeadLetters._is_retry_topic", lambda _: False)
+    fail_in_turn(broker, topic, rounds=1)
+    write_letters(broker, topic, "later")
+
+    run(topic)
+
+    assert sorted(values_in(broker, topic)[2:]) == [b"bad", b"good", b"later"]
+
+
+def test_a_letter_of_another_program_returns_although_it_has_a_copys_headers(broker, run):
+    passed_on = {"dead-letter-topic": "upstream", "dead-letter-retry-at": "1"}
+    own = {"__connect.errors.topic": "sunk", "__connect.errors.partition": "0", "__connect.errors.offset": "0"}
+    broker.create_topic("sunk")
+    broker.send("dlq.sunk", "order", headers=passed_on | own)
+
+    assert run("sunk").out == "sent 1 letter to sunk\n"

@@ -82,7 +82,7 @@ class Origins:
         """Name the dead letters that come next."""
         places = []
         for dead_letter in dead_letters:
-            if _find_format(dead_letter) == OF_SHARE_GROUP:
+            if find_format(dead_letter) == OF_SHARE_GROUP:
                 with contextlib.suppress(Undeliverable):  # `record_of` raises it when it is the dead letter's turn
                     copy = _copy_in(dead_letter, OF_SHARE_GROUP)
                     places.append((TopicPartition(copy.topic, copy.partition), copy.offset))
@@ -118,7 +118,7 @@ class Origins:
                 )
 
     async def _find_original(self, dead_letter: Record) -> Record:
-        kind = _find_format(dead_letter)
+        kind = find_format(dead_letter)
         if kind is None and self._to is not None:
             return dead_letter
         if kind is None:
@@ -127,7 +127,7 @@ class Origins:
             )
 
         copy = _copy_in(dead_letter, kind)
-        while kind == OF_PROCESS and copy.topic == dead_letter.topic and _find_format(copy) == OF_PROCESS:
+        while kind == OF_PROCESS and copy.topic == dead_letter.topic and find_format(copy) == OF_PROCESS:
             copy = _copy_in(copy, kind)  # each round in a retry topic has added its headers
         if kind != OF_SHARE_GROUP:
             return copy
@@ -178,7 +178,7 @@ class Origins:
         return self._partition_counts[topic]
 
 
-def _find_format(dead_letter: Record) -> DeadLetterFormat | None:
+def find_format(dead_letter: Record) -> DeadLetterFormat | None:
     """If a record was dead-lettered more than once, only the last set of headers counts."""
     return next((KINDS[name] for name, _ in reversed(dead_letter.headers) if name in KINDS), None)
 
