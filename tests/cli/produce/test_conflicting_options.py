@@ -268,6 +268,11 @@ def test_a_date_that_only_fits_the_other_way_round_is_refused(pattern, cell, rem
         cells_of(FieldKind.DATE, pattern).read({"a": cell})
 
 
+def test_a_refusal_names_the_patterns_that_a_cell_does_not_fit():
+    with pytest.raises(ValueError, match=r"doesn't fit .*%H:%M.* either, so correct --date-format"):
+        cells_of(FieldKind.TIME, "%H:%M").read({"a": "01:30 PM"})
+
+
 def test_a_date_that_fits_no_order_or_another_option_isnt_refused():
     date = {"type": "string", "format": "date"}
     assert cell_for(date, "31/31/2026", ["%m/%d/%Y"]) == "31/31/2026"

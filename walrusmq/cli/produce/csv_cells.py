@@ -224,7 +224,8 @@ class CellReader:
 
         is_iso = moment is None
         if moment is None:
-            moment = _in_iso_format(f"1970-01-01 {text}" if form.kinds & MOMENTS == FieldKind.TIME else text)
+            dated = f"1970-01-01 {text}" if form.kinds & MOMENTS == FieldKind.TIME else text
+            moment = _in_iso_format(dated, self._date_formats)
 
         if FieldKind.DATE in form.kinds and moment.time() == time():
             return moment.date().isoformat()
@@ -413,14 +414,20 @@ def _is_plainly_raw(digits: str, form: FieldForm) -> bool:
     return number == 0 or abs(number) // form.units_per_second in USUAL_SECONDS
 
 
-def _in_iso_format(text: str) -> datetime:
+def _in_iso_format(text: str, tried_formats: Sequence[str]) -> datetime:
     """Read a date that begins with its year. Countries differ in the order of the others."""
     text = _YEAR_FIRST.sub(lambda date: f"{date[1]}-{date[2]:0>2}-{date[3]:0>2}", text.upper())
     text = _SHORT_HOUR.sub("0", text).replace(" UTC", "Z")
     if _ISO_START.match(text) and not _FRACTION_WITHOUT_SECONDS.search(text):
         with suppress(ValueError):
             return datetime.fromisoformat(text)
-    raise ValueError("isn't a date or time like 2030-01-31 09:30: add --date-format, such as %d/%m/%Y or %m/%d/%Y")
+
+    advice = "add --date-format, such as %d/%m/%Y or %m/%d/%Y"
+    if tried_formats:
+        advice = (
+            f"it doesn't fit {' or '.join(map(shown, tried_formats))} either, so correct --date-format, or add another"
+        )
+    raise ValueError(f"isn't a date or time like 2030-01-31 09:30: {advice}")
 
 
 def _json_or_text(text: str) -> object:
