@@ -70,6 +70,12 @@ class _Piece:
     resume: tuple[int, int] | None = None
     """The offset and position of the last batch that was scanned, where the next scan can start."""
 
+    def note_scanned(self, offset: int, position: int, end_offset: int, end_position: int) -> None:
+        """Remember the last batch of a scan, so that a cached piece serves the next fetch too."""
+        if isinstance(self.records, bytes):
+            self.resume = offset, position
+            self.end_offset = max(self.end_offset, end_offset if end_position == len(self.records) else end_offset + 1)
+
 
 @dataclass(slots=True)
 class _Walk:
@@ -214,6 +220,7 @@ def _walk(
             read = partial(_bytes_between, partition, piece.records, at, at + batch_bytes)
             offsets = cuts.find_offsets((partition.topic_id, partition.index), header, read, offset)
         if offsets:
+            piece.note_scanned(offset, at, end, at + batch_bytes)
             return _walk_sparse(header, at, offset, offsets, min(limits.max_records, max(1, window_end - offset)))
 
         hole_end = end if is_hole else first
@@ -231,9 +238,8 @@ def _walk(
             break
 
     positions.append(position)
-    if ends and isinstance(piece.records, bytes):
-        piece.resume = max(offset, ends[-2] if len(ends) > 1 else 0), positions[-2]
-        piece.end_offset = max(piece.end_offset, covered if position == len(piece.records) else covered + 1)
+    if ends:
+        piece.note_scanned(max(offset, ends[-2] if len(ends) > 1 else 0), positions[-2], covered, position)
     return walk
 
 

@@ -14,6 +14,8 @@ from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.nodes.live_events import get
 from support.nodes.replicated_topic import PATIENT
 from support.waiting import PATIENCE_S, until
+from support.wire.placing import placed
+from support.wire.producing import put_batch
 from support.wire.wire_sharer import (
     ACCEPT,
     FOREVER_MS,
@@ -124,6 +126,27 @@ async def test_records_on_another_node_are_read_once_for_many_fetches_and_copied
     await until(lambda: not two.services.shares().queues())
     (batch,) = decode_batches((await Route(nodes).fetch("dlq.t", 0)).records)
     assert [each.value for each in batch.records] == [b"5"]
+
+
+async def test_sparse_batches_on_another_node_are_read_once_for_many_fetches(
+    nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one, two, _ = nodes
+    await create(nodes, "t", [1], retention_ms="-1")
+    offsets = list(range(7, 90_000, 10_000))
+    async with await Wire.to(one) as wire:
+        for number in range(3):
+            await put_batch(wire, placed(number * 30_000, (number + 1) * 30_000, *offsets[3 * number : 3 * number + 3]))
+    await roll(nodes, "t", 2)
+
+    remote, pieces = two.led.get("t", 0).resources.elsewhere, []
+    read = remote.read
+    monkeypatch.setattr(remote, "read", lambda *how: pieces.append(read(*how)) or pieces[-1])
+    async with await Sharer.at(two) as a:
+        taken = await a.take(len(offsets), max_records=1, share_acquire_mode=1)
+
+    assert taken == [(offset, b"%d" % offset, 1) for offset in offsets]
+    assert len(list(filter(None, pieces))) == 1
 
 
 async def test_a_committed_group_does_not_use_what_another_group_has_read_from_another_node(nodes: Nodes) -> None:
