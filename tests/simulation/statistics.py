@@ -42,6 +42,7 @@ class Statistics:
     records_accepted: int = 0
     """The records that a share group's workers have accepted."""
     transactions: int = 0
+    placed_batches: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     """How often each kind of fault has been injected."""
 

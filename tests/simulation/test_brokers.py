@@ -48,6 +48,7 @@ def test_promised_records_survive_the_turmoil_and_all_replicas_come_back(process
     assert figures.faults.total() > 5 * len(SEEDS)
     assert figures.moves > 3 * len(SEEDS)
     assert figures.acknowledged > 50 * len(SEEDS)
+    assert figures.placed_batches
 
 
 @pytest.mark.repetition

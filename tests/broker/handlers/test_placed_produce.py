@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, running_node
-from support.nodes.embedded_clusters import known_to_all, three_nodes
+from support.nodes.embedded_clusters import known_to_all, roll, three_nodes
+from support.nodes.sealed_replicas import SETTINGS, create
 from support.nodes.sharing import sharing_node
 from support.waiting import until
 from support.wire.placing import TIME_MS, placed
@@ -15,7 +16,9 @@ from support.wire.producing import put, put_batch, try_put_batch
 from support.wire.reading import only_partition
 from support.wire.wire_sharer import ACCEPT, RELEASE, Sharer
 
+from walrusmq import Acl
 from walrusmq.broker.node import Node
+from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer, Record, decode_batches, encode_batch
@@ -101,6 +104,31 @@ async def test_other_batches_with_gaps_or_offsets_are_refused_as_by_kafka(wire: 
         assert (await try_put_batch(wire, batch)).error_code == ErrorCode.INVALID_RECORD
 
     assert await put_batch(wire, batch_of(b"a", producer=marked, leader_epoch=-2)) == 0
+
+
+@pytest.mark.parametrize("way", ["to the leader", "through a gateway", "to the former leader"])
+async def test_placing_needs_the_right_alter_even_after_ordinary_batches(tmp_path: Path, way: str) -> None:
+    async def allow(right: str) -> None:
+        await add_acls(nodes[0].proposer, [Acl.allow("ANONYMOUS", right, topic="t")])
+        index = nodes[0].image.applied_index
+        await until(lambda: all(node.image.applied_index >= index for node in nodes))
+
+    guarded = {"authorizer": "standard", "allow_everyone_if_no_acl_found": "true", "gateway_listen": "127.0.0.1:0"}
+    async with three_nodes(tmp_path, **guarded, **SETTINGS) as nodes:
+        await create(nodes)
+        await allow("write")
+
+        async with await (Wire.through(nodes[2]) if way == "through a gateway" else Wire.to(nodes[0])) as wire:
+            for _ in range(3):  # later requests take the fast path
+                await put(wire, b"ordinary")
+            if way == "to the former leader":
+                await roll(nodes, "t", 2)
+
+            refused = await try_put_batch(wire, placed(3, 10, 7))
+            assert refused.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+            await allow("alter")
+            assert await put_batch(wire, placed(3, 10, 7)) == 3
 
 
 async def test_the_metrics_count_records_and_no_gaps(node: Node, wire: Wire) -> None:

@@ -106,7 +106,9 @@ def test_it_says_before_the_first_record_that_offsets_will_differ_and_gives_the_
     with killed_at(3, arrives=False):
         copy("t")
     assert target.records("t") == []
-    assert "t gets other offsets on the target" in capsys.readouterr().err
+    said = capsys.readouterr().err
+    assert "t gets other offsets on the target" in said
+    assert "copy it with --keep-offsets" in said
 
     code, said = copy("t", "--json")
     assert (code, "the end offsets of t differ on the target (t-0: 5 is now 3)" in said) == (0, True)

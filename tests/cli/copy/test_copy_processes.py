@@ -12,7 +12,16 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 from support.external.apache_kafka import running_kafka
-from support.processes.copying import SMALL, assert_same, commit, committed, delete_records, fill_with_gaps, read
+from support.processes.copying import (
+    SMALL,
+    assert_same,
+    assert_same_offsets,
+    commit,
+    committed,
+    delete_records,
+    fill_with_gaps,
+    read,
+)
 from support.processes.forked_command import ForkedCommand
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -38,12 +47,13 @@ def started(folder: Path, source: str, target: str, *words: str) -> ForkedComman
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.parametrize("options", [[], ["--keep-offsets"]])
 def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
-    source: Broker, target: Broker, tmp_path: Path
+    source: Broker, target: Broker, tmp_path: Path, options: list[str]
 ) -> None:
     source.send("t", "a")
     source.create_topic("gone")
-    process = started(tmp_path, source.bootstrap_servers, target.bootstrap_servers, "--all", "--follow")
+    process = started(tmp_path, source.bootstrap_servers, target.bootstrap_servers, "--all", "--follow", *options)
     try:
         target.wait_for(lambda: "caught up" in (tmp_path / "log").read_text(), timeout=PROCESS_PATIENCE_S)
         source.restart()
@@ -146,3 +156,38 @@ def test_with_apache_kafka_a_group_goes_on_at_the_right_record_after_interruptio
         assert consumed_by(second, group, topic, 10) == values[23_456:23_466]
         with Admin(kafka) as admin:
             admin.delete_topic(topic)
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(600)
+def test_records_from_apache_kafka_keep_their_offsets_though_the_copy_and_a_node_are_killed(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    def arrived() -> int:
+        return sum(admin.find_offsets(topic).values()) if topic in admin.list_topics() else 0
+
+    topic = f"copy-{uuid.uuid4()}"
+    with (
+        running_kafka(tmp_path_factory.mktemp("kafka")) as kafka,
+        Admin(kafka) as theirs,
+        Cluster(nodes=3, max_segment_entries=20_000, **SMALL) as cluster,
+        Admin(cluster.bootstrap_servers) as admin,
+    ):
+        ours = cluster.bootstrap_servers
+        theirs.create_topic(topic, partitions=1)
+        fill_with_gaps(kafka, topic, 120, 3_333)
+        delete_records(kafka, topic, 1_000)
+
+        for number in range(3):
+            before, process = arrived(), started(tmp_path, kafka, ours, topic, "--keep-offsets")
+            cluster.wait_for(lambda before=before: arrived() > before + 1_000, timeout=PROCESS_PATIENCE_S)
+            if number == 1:
+                cluster.leader(topic).kill()
+            process.kill()
+            process.wait(PROCESS_PATIENCE_S)
+
+        assert started(tmp_path, kafka, ours, topic, "--keep-offsets").wait(PROCESS_PATIENCE_S) == 0
+        assert_same_offsets(kafka, ours, topic)
+        assert started(tmp_path, ours, kafka, topic, "--keep-offsets").wait(PROCESS_PATIENCE_S) == 1
+        assert "only WalrusMQ can keep offsets" in (tmp_path / "log").read_text()
+        theirs.delete_topic(topic)

@@ -64,6 +64,7 @@ class Placer(Producer):
         return not any(codes)
 
     def _acknowledged(self, record: Sent, part: Any) -> None:
+        self.world.statistics.placed_batches += 1
         if part.base_offset != self._firsts[record]:
             self.checks.fail(KEEPS_OFFSET, f"a batch for offset {self._firsts[record]} is at {part.base_offset}")
         if record.placed_at is not None:
