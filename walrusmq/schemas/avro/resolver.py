@@ -21,8 +21,8 @@ from walrusmq.schemas.limits import Budget
 
 _BINARY = ("decimal", "big-decimal", "duration")
 """The logical types whose bytes are no text, and mean nothing without their type."""
-_SPELLED_NUMBER = re.compile(rb"[-+0-9][0-9.,]+[0-9]")
-"""About one in 10,000 decimals of three bytes looks like this by chance, and far fewer of any other size."""
+_SPELLED_NUMBER = re.compile(rb"[-+0-9][0-9.,]{2,}[0-9]")
+"""Fewer than one in 100,000 decimals of four bytes look like this. With three, many prices would, such as 31596.00."""
 _DIGITS = re.compile(rf"[-+]?[0-9]{{1,{logical.MAX_PRECISION}}}(?:\.[0-9]{{1,{logical.MAX_PRECISION}}})?")
 
 
