@@ -24,7 +24,7 @@ class RetryCopies:
     def __init__(self) -> None:
         self._has_second_copies = False
         self._retried_topics: set[str] = set()
-        """The topics whose unmarked copies are retried. Only a given-up record shows that: one round may be a repair."""
+        """The topics whose unmarked copies are retried. A given-up record shows that. One round may be a repair."""
 
     async def survey(self, consumer: Consumer, where: TopicPartition, start: int, end: int) -> None:
         """Read ahead. An unmarked first copy looks like a dead letter, and only later copies show what it is."""
