@@ -179,6 +179,7 @@ def test_the_reports_commands_delete_what_has_stayed(walrus, tmp_path, flags):
     said = pytest_report(tmp_path, LEAVING_SUITE, "--walrus-bootstrap", walrus.bootstrap_servers, *flags)
     assert "1 failed, 3 passed" in said
     assert "night shift" in walrus.groups
+    assert "walrusmq topics delete older -b" in said  # apart from the others, since it may be in use
     for line in re.findall(r"^  walrusmq (.*)", said, re.MULTILINE):
         assert main([*shlex.split(line), "--yes"]) == 0
 

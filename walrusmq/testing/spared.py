@@ -61,9 +61,8 @@ def write_spared(terminal: Any, reports: Sequence[Any]) -> None:
     terminal.section(f"left on the broker at {address}")
     for entries, why in (spared, WHY_SPARED), (older - spared, WHY_OLDER):
         if entries:
-            terminal.line("\n".join([*_listed(entries), why]))
+            terminal.line("\n".join([*_listed(entries), why, DELETE, *_commands(entries, address)]))
 
-    terminal.line("\n".join([DELETE, *_commands(spared | older, address)]))
     if spared:
         terminal.line(OWN_IT)
 
