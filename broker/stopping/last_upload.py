@@ -59,6 +59,8 @@ PAUSE_S = 30.0
 """The end of the time limit belongs to the newest records, so catching up stops this long before it."""
 CAUGHT_UP_S = 2.0
 """If the sealed segments took longer than this, those that were sealed meanwhile are awaited too."""
+MAX_BACKLOG_GROWTH = 1.1
+"""If the sealed segments that the store lacks grow by this factor, the load outruns the store."""
 SNAPSHOT_FRACTION = 0.1
 """The part of a long time limit that is kept for the snapshot."""
 REJECTED_TRIES = 3
@@ -108,6 +110,8 @@ class Unstored:
     """Whether the store keeps rejecting some node's uploads."""
     is_uploading: bool = False
     """Whether some node waits for the store."""
+    sealed_bytes: int = 0
+    """The size of the sealed segments that the store lacks, in the partitions of `awaited`."""
 
     def add(self, names: Collection[str], *, is_busy: bool) -> None:
         self.names.update(names)
@@ -253,7 +257,7 @@ class LastUpload:
     async def _catch_up(self, scope: Scope) -> None:
         """Serve while a pause would buy nothing. Raises Rejected.
 
-        If the backlog doesn't shrink from one pass to the next, the load outruns the store, and only a pause ends it.
+        If the backlog grows, or a pass is no shorter than the last, the load outruns the store. Only a pause ends that.
         """
         previous_s = math.inf
         while self._may_catch_up:
@@ -261,26 +265,34 @@ class LastUpload:
             self._store.health.forget_rejections()
 
             began_s = self._now_s()
-            await self._wait_for_sealed(scope)
+            has_caught_up = await self._wait_for_sealed(scope)
             took_s = self._now_s() - began_s
-            if not CAUGHT_UP_S < took_s < previous_s:
+            if not has_caught_up or not CAUGHT_UP_S < took_s < previous_s:
                 return
             previous_s = took_s
 
-    async def _wait_for_sealed(self, scope: Scope) -> None:
-        """Wait until each partition has been up to date once. Under load, they may never all be at the same time."""
-        awaited = (await self._run_round(scope, Step.CATCH_UP)).awaited
+    async def _wait_for_sealed(self, scope: Scope) -> bool:
+        """Wait until each partition has been up to date once. Under load, they may never all be at the same time.
+
+        Returns False if the backlog grows, or the uploads or the time have come to an end.
+        """
+        first = await self._run_round(scope, Step.CATCH_UP)
+        awaited = first.awaited
         progress_s = self._now_s()
 
         while awaited and self._may_catch_up:
             await asyncio.sleep(LONGEST_RETRY_S)
             found = await self._run_round(scope, Step.CATCH_UP)
+            if found.sealed_bytes > MAX_BACKLOG_GROWTH * first.sealed_bytes:
+                return False
+
             if found.is_uploading or not awaited <= found.awaited:
                 progress_s = self._now_s()
             elif self._now_s() - progress_s >= (FAILING_S if found.is_failing else NO_PROGRESS_S):
-                return
+                return False
 
             awaited &= found.awaited
+        return not awaited
 
     async def _keep_trying(self, step: Callable[[], Awaitable[Result]]) -> Result:
         """Repeat a step until it works. The caller limits the time. Raises Rejected."""
@@ -364,6 +376,10 @@ class LastUpload:
                 if is_for_all or me in holders:
                     is_restorable = self._store.has_all_originals((topic.id, index))
                     unstored.add([] if is_restorable else names, is_busy=any(map(image.is_live, holders)))
+
+            if names[0] in unstored.awaited:
+                tallies = partition.summary.tallies
+                unstored.sealed_bytes += sum(tally.size_bytes for tally in tallies if not tally.is_stored)
 
             if is_for_all and (partition.open.leader not in answered or image.is_fenced(partition)):
                 leader = image.nodes.get(partition.open.leader)

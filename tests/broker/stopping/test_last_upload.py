@@ -141,12 +141,40 @@ async def test_the_cluster_serves_while_its_backlog_is_uploaded(tmp_path, monkey
         assert await values(new) == [b"a", b"b"]
 
 
+async def test_the_cluster_pauses_once_its_backlog_grows(tmp_path, monkeypatch):
+    monkeypatch.setattr(last_upload, "PAUSE_S", 0)
+    monkeypatch.setattr(last_upload, "CAUGHT_UP_S", 0)
+    monkeypatch.setattr(last_upload, "LONGEST_RETRY_S", last_upload.POLL_S)
+    async with stored_cluster(tmp_path, 1) as nodes:
+        node = nodes[1]
+        await nodes.create(1, walrus_rotation="off", retention_ms="-1")
+        may_upload = hold_segments(node, monkeypatch)
+        await nodes.put(b"a")
+        await node.rollovers.begin(node.led.get("t", 0), RolloverReason.MANUAL)
+
+        rounds = []
+        hurry = node.object_store.hurry_sealed
+        monkeypatch.setattr(node.object_store, "hurry_sealed", lambda: rounds.append(1) or hurry())
+        stop = asyncio.create_task(node.drain())
+        await until(lambda: len(rounds) > 2)
+        await nodes.put(b"b")
+        await node.rollovers.begin(node.led.get("t", 0), RolloverReason.MANUAL)
+
+        await until(lambda: node.store.resources.lease.is_paused)
+        may_upload.set()
+        await stop
+        await nodes.kill(1)
+
+    assert await checked(tmp_path) == ([], True)
+
+
 @pytest.mark.parametrize(("passes_s", "count"), [([1, 1], 1), ([90, 20, 1, 1], 3), ([20, 30, 1], 2)])
 async def test_catching_up_ends_once_the_backlog_is_short_or_stops_shrinking(tmp_path, monkeypatch, passes_s, count):
     taken_s = []
 
     async def take_a_pass(_):
         taken_s.append(passes_s[len(taken_s)])
+        return True
 
     async with stored_cluster(tmp_path, 1) as nodes:
         upload = nodes[1]._stop.last_upload()
