@@ -76,7 +76,8 @@ def _check_majority(node_id: int, left: Set[int], reached: Set[int]) -> None:
     if 2 * len(silent) >= len(left):
         raise NoMajorityLeft(
             f"without node {node_id}, {counted(len(left), 'node')} would vote, and {len(silent)} of them"
-            f" can't be reached ({', '.join(map(str, silent))}): that leaves no majority. Start them first"
+            f" can't be reached ({', '.join(map(str, silent))}): that leaves no majority."
+            " Start them first, or remove them first if they are lost"
         )
 
 

@@ -330,6 +330,12 @@ def test_a_copy_goes_on_only_in_the_way_in_which_it_began(source: Broker, target
     code, said = run(there, "plain", "--keep-offsets")
     assert (code, "was copied without --keep-offsets: leave out that option" in said) == (1, True)
 
+    with Admin(source.bootstrap_servers) as admin:
+        admin.delete_topic("plain")
+    source.send("plain", "b")
+    code, said = run(there, "plain", "--keep-offsets")
+    assert (code, "from an earlier topic of that name" in said) == (1, True)
+
 
 @pytest.mark.parametrize("is_purged", [False, True])
 def test_a_target_with_other_records_is_refused_before_any_write(

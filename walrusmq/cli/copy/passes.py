@@ -335,20 +335,22 @@ class Transfer:
     async def _check(self, topic: TopicDescription, existing: TopicDescription) -> None:
         check_partitions(topic, existing)
         pair = TopicPair(topic.name, topic.topic_id, existing.topic_id)
+        source = self._origin(topic).removesuffix(KEPT_OFFSETS)
+
         for number in range(len(existing.partitions)):
             chain = self._journal.chains.get(pair.key(number))
             if chain is not None and chain.last.origin == SPOILT:
                 raise Failed(spoilt_in_words(TopicPartition(topic.name, number)))
+            if chain is not None and chain.last.origin.removesuffix(KEPT_OFFSETS) != source:
+                raise Failed(
+                    f"{topic.name} on the target was copied from another cluster, or from an earlier topic of that "
+                    f"name: {START_AGAIN}"
+                )
             if chain is not None and chain.last.keeps_offsets != self._keeps_offsets:
                 how, change = ("without", "leave out") if self._keeps_offsets else ("with", "add")
                 raise Failed(
                     f"{topic.name} on the target was copied {how} --keep-offsets: {change} that option, "
                     f"or {START_AGAIN}"
-                )
-            if chain is not None and chain.last.origin != self._origin(topic):
-                raise Failed(
-                    f"{topic.name} on the target was copied from another cluster, or from an earlier topic of that "
-                    f"name: {START_AGAIN}"
                 )
         await self._empty_ends(self._find_unmarked_partitions(pair, len(existing.partitions)))
 

@@ -18,8 +18,9 @@ MAX_NOTES = 10_000
 """How many distinct messages are remembered in order to suppress repeats. Further messages are still printed."""
 OWN_OFFSETS = (
     "groups are adjusted, but a program that stores its own offsets, as Spark and Flink do in a checkpoint, would skip "
-    "records. If the target is WalrusMQ, delete the topic there, and copy it with --keep-offsets. Otherwise let that "
-    "program finish on the source, and start it afresh at the target's end offsets"
+    "records. If the target is WalrusMQ, and no client uses the topic there yet, delete it, and copy it with "
+    "--keep-offsets. If you can't, let that program finish on the source, and start it afresh at the target's end "
+    "offsets"
 )
 
 
