@@ -31,7 +31,7 @@ async def check_nodes(target: Side) -> None:
         )
 
     for node in nodes:
-        if tuple(map(int, re.findall(r"\d+", node.version)[:2])) < FIRST_RELEASE:
+        if tuple(map(int, re.findall("[0-9]+", node.version)[:2])) < FIRST_RELEASE:
             raise Failed(
                 f"node {node.node_id} of the target has {node.version or 'an unknown version'}, which can't keep "
                 f"offsets: upgrade all nodes to {'.'.join(map(str, FIRST_RELEASE))} or later"
