@@ -61,6 +61,14 @@ def find_corruption(read: Read, position: int, end: int, next_offset: int, place
     return ranges
 
 
+def end_of_intact(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> tuple[int, int]:
+    """The position and the offset behind the last intact batch, searching from `position`. Raises OSError."""
+    found = position, next_offset
+    for at, header in _scan_past_corruption(read, position, end, next_offset, place, []):
+        found = at + header.size_bytes, header.last_offset + 1
+    return found
+
+
 def describe_missing(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> str:
     """Name the offsets that are lost to the corruption starting at `position`, as in "offsets 3 to 5, 9".
 

@@ -25,6 +25,7 @@ from walrusmq.segments.log.corruption import (
     COPY_BYTES,
     ByteRange,
     describe_missing,
+    end_of_intact,
     find_corruption,
     is_whole,
     may_be_unwritten,
@@ -311,19 +312,30 @@ class LogRecovery:
             if (last := self._misplaced_last(read, end)) is not None and not self._folder.allows_gaps(segment_id):
                 self._synced_offset = max(self._synced_offset, self._log.end_offset + last.last_offset_delta + 1)
             else:
-                self._skip_offsets(read, start, end)
+                self._skip_offsets(read, start, end, self._log.end_offset)
             return [ByteRange(start, end)]
 
         for place, bad in enumerate(corruption):
             if self._may_be_torn(read, bad):
-                self._skip_offsets(read, corruption[-1].end, end, may_be_torn=True)
+                self._skip_offsets(read, corruption[-1].end, end, self._log.end_offset, may_be_torn=True)
                 return [*corruption[:place], ByteRange(bad.start, end)]
-        return corruption
+        return self._with_synced_tail(read, corruption, end) if corruption else []
 
-    def _skip_offsets(self, read: Read, position: int, end: int, *, may_be_torn: bool = False) -> None:
-        """Make sure that the offsets of the batches at or after `position` aren't reused, judging by their headers."""
-        end_offset = self._log.end_offset
-        unknown = self._log.end_offset + UNKNOWN_ENTRIES
+    def _with_synced_tail(self, read: Read, corruption: list[ByteRange], end: int) -> list[ByteRange]:
+        """Add the bad bytes behind the last intact batch, if they were synced. Otherwise they are a torn tail."""
+        tail, tail_offset = end_of_intact(read, self._log.position, end, self._log.end_offset, self._place(end))
+        if judge(end, tail, synced_bytes=self.synced_bytes) is not Verdict.CORRUPT:
+            return corruption
+
+        self._skip_offsets(read, tail, end, tail_offset)
+        return [*(bad for bad in corruption if bad.start < tail), ByteRange(tail, end)]
+
+    def _skip_offsets(self, read: Read, position: int, end: int, end_offset: int, *, may_be_torn: bool = False) -> None:
+        """Make sure that the offsets of the batches at or after `position` aren't reused, judging by their headers.
+
+        None of them can begin before `end_offset`.
+        """
+        unknown = end_offset + UNKNOWN_ENTRIES
         try:
             for _, header in scan_headers(read, position, end):
                 if not end_offset <= header.base_offset <= header.last_offset < unknown:

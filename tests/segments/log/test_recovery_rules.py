@@ -127,6 +127,23 @@ async def test_the_offsets_of_a_damaged_last_batch_are_not_used_again(crashed, l
     assert crashed.scan(batch(0) + last, synced_bytes=2 * SIZE) == (Verdict.CORRUPT, 1, next_offset)
 
 
+@pytest.mark.parametrize(
+    ("last", "synced_batches", "next_offset"),
+    [
+        pytest.param(garbled(9), 4, 12, id="damaged records"),
+        pytest.param(garbled(1), 4, 9 + UNKNOWN_ENTRIES, id="too low an offset"),
+        pytest.param(HOLE, 4, 9 + UNKNOWN_ENTRIES, id="no header"),
+        pytest.param(garbled(9), 3, 9, id="not synced"),
+    ],
+)
+async def test_earlier_damage_does_not_make_a_synced_last_batch_look_torn(crashed, last, synced_batches, next_offset):
+    found = crashed.scan(batch(0) + garbled(3) + batch(6) + last, synced_bytes=synced_batches * SIZE)
+
+    assert found == (Verdict.CORRUPT, 2, next_offset)
+    (kept,) = Path(crashed.folder.path).parent.glob("set-aside/*")
+    assert kept.read_bytes() == garbled(3) + (last if synced_batches == 4 else b"")
+
+
 async def test_in_a_log_with_gaps_a_batch_with_a_wrong_offset_may_have_had_any_offset(crashed):
     crashed.folder.allow_gaps(1)
     assert crashed.scan(batch(0) + batch(2)) == (Verdict.CORRUPT, 1, 3 + UNKNOWN_ENTRIES)
