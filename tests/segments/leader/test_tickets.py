@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -44,9 +45,9 @@ def ticket(number: int, epoch: int = 0, producer_id: int = PRODUCER, expires_ms:
     return Ticket(producer_id, epoch, number, expires_ms)
 
 
-def transactional(sequence: int, epoch: int = 0) -> bytearray:
+def transactional(sequence: int, epoch: int = 0, producer_id: int = PRODUCER) -> bytearray:
     records = [Record(0, NOW_MS, b"key", b"%d" % sequence)]
-    return bytearray(encode_batch(records, producer=Producer(PRODUCER, epoch, sequence), flags=TRANSACTIONAL))
+    return bytearray(encode_batch(records, producer=Producer(producer_id, epoch, sequence), flags=TRANSACTIONAL))
 
 
 class Leader:
@@ -75,8 +76,8 @@ class Leader:
             self.store, self.partition, transactional(sequence, epoch), origin=ORIGIN._replace(ticket=given)
         )
 
-    def mark(self, number: int, epoch: int = 0) -> Outcome:
-        data = bytearray(encode_marker(Marker(PRODUCER, epoch, number, is_commit=True), NOW_MS))
+    def mark(self, number: int, epoch: int = 0, producer_id: int = PRODUCER) -> Outcome:
+        data = bytearray(encode_marker(Marker(producer_id, epoch, number, is_commit=True), NOW_MS))
         return send_batch(self.store, self.partition, data, origin=MARKER)
 
     @property
@@ -305,3 +306,81 @@ async def test_a_marker_is_synced_before_it_counts_unless_fsync_is_never(
     await until(lambda: synced)
     assert synced == [(None, 0 if durability is Durability.NEVER else 1)]
     await store.stop()
+
+
+class Producers:
+    """Producers that share a partition, and the offset that each of their batches must get."""
+
+    def __init__(self, leader: Leader) -> None:
+        self.leader = leader
+        self.end_offset = leader.partition.log.end_offset
+        self.sequences: Counter[int] = Counter()
+        self.numbers: Counter[int] = Counter()
+        self.open: set[int] = set()
+        self.parked: dict[int, list[Outcome]] = {}
+        """In the order of the questions to the coordinator."""
+
+    async def send(self, producer_id: int, *, is_ticket_known: bool) -> None:
+        leader = self.leader
+        leader.at_once = self._ticket(producer_id) if is_ticket_known else None
+        data = transactional(self.sequences[producer_id], producer_id=producer_id)
+        outcome = send_batch(leader.store, leader.partition, data, sender=producer_id, origin=ORIGIN)
+        self.sequences[producer_id] += 1
+
+        if producer_id in self.parked or not (is_ticket_known or producer_id in self.open):
+            self.parked.setdefault(producer_id, []).append(outcome)
+        else:
+            assert outcome.done(), "it waits for another producer"
+            await self._expect_next(outcome)
+            self.open.add(producer_id)
+
+    async def answer(self, producer_id: int, *, is_granted: bool) -> None:
+        done = self.leader.questions.pop(list(self.parked).index(producer_id))
+        done(self._ticket(producer_id) if is_granted else NotEnoughReplicas("no answer"))
+
+        for outcome in self.parked.pop(producer_id):
+            if is_granted:
+                await self._expect_next(outcome)
+                self.open.add(producer_id)
+            else:
+                assert type(await refusal(outcome)) is NotEnoughReplicas
+                self.sequences[producer_id] -= 1
+
+    async def commit(self, producer_id: int) -> None:
+        await self._expect_next(self.leader.mark(self.numbers[producer_id], producer_id=producer_id))
+        self.numbers[producer_id] += 1
+        self.open.remove(producer_id)
+
+    def _ticket(self, producer_id: int) -> Ticket:
+        return ticket(self.numbers[producer_id], producer_id=producer_id)
+
+    async def _expect_next(self, outcome: Outcome) -> None:
+        assert await offset(outcome) == self.end_offset
+        self.end_offset += 1
+
+    def check(self) -> None:
+        leader = self.leader
+        waiting = [outcome for outcomes in self.parked.values() for outcome in outcomes]
+        assert not any(outcome.done() for outcome in waiting)
+        assert leader.store.appends.waiting_batches == len(waiting)
+        assert bool(leader.store.appends.waiting_bytes) == bool(waiting)
+        assert len(leader.questions) == len(self.parked)
+        assert leader.partition.log.end_offset == self.end_offset
+        assert set(leader.partition.log.transactions.open) == self.open
+
+
+async def test_a_batch_waits_only_for_its_own_producers_ticket_and_overtakes_none_of_its_batches(
+    virtual_time, leader: Leader, chance
+) -> None:
+    producers = Producers(leader)
+    for _ in range(300):
+        producer_id = chance.randrange(1, 5)
+        if chance.random() < 0.6 or producer_id not in {*producers.parked, *producers.open}:
+            await producers.send(producer_id, is_ticket_known=chance.random() < 0.5)
+        elif producer_id in producers.parked:
+            await producers.answer(producer_id, is_granted=chance.random() < 0.7)
+        else:
+            await producers.commit(producer_id)
+
+        await asyncio.sleep(0.001)  # in virtual time, this returns when the queue has nothing left to do
+        producers.check()

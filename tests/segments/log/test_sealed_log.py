@@ -5,12 +5,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from support.disks.lossy_disk import LossyDisk
 from support.disks.strict_files import StrictFiles
+from support.seeds import seeds
+from support.segments.histories import a_folder, check_indexes, random_history, with_damage
 from support.segments.segment_stores import (
     Image,
     a_partition,
@@ -22,14 +28,19 @@ from support.segments.segment_stores import (
     values,
 )
 
+from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.disk.files import OsFiles
+from walrusmq.runtime.disk.whole_files import write_durably
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log import index_files, sealed_log
+from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes
-from walrusmq.segments.log.sealed_log import ENTRY_OVERHEAD_BYTES, IndexBeingRebuilt, IndexCache
+from walrusmq.segments.log.partition_folder import ABORTS, INDEX, TIMES
+from walrusmq.segments.log.sealed_log import ENTRY_OVERHEAD_BYTES, IndexBeingRebuilt, IndexCache, SealedLog
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.segment import merge_pieces
 
 NEVER = LogConfig(durability=Durability.NEVER)
 VALUES = [[b"%d.%d" % (segment, number) * 900 for number in range(4)] for segment in range(3)]
@@ -223,3 +234,45 @@ async def test_a_backlog_in_many_large_segments_loads_each_index_once(tmp_path, 
         assert values(read_batches(partition, offset, 1)[0].records) == [written[offset]]
     assert len(loads) == 3
     await store.stop()
+
+
+@pytest.mark.parametrize("seed", seeds(20, 1000))
+def test_a_merged_log_offers_its_intact_batches_and_either_all_its_aborts_or_none(seed: int) -> None:
+    chance = Random(seed)
+    disk = LossyDisk(seed)
+    folder = a_folder(disk)
+    _, *pieces = random_history(chance, 4)
+    batches = [batch for piece in pieces for batch in piece.batches]
+    aborts = [abort for piece in pieces for abort in piece.aborts]
+    newest_ms = max(piece.segment.max_timestamp for piece in pieces)
+    merged = merge_pieces([piece.segment for piece in pieces])
+    segment = replace(merged, size_bytes=sum(map(len, batches)), max_timestamp=newest_ms, generation=1)
+    path = folder.log_of(segment)
+    pool, cache, reports = HandlePool(disk, 4), IndexCache(), []
+
+    def a_log() -> SealedLog:
+        return SealedLog(
+            segment, LogFile(pool, path), folder, disk, cache, None, lambda *report: reports.append(report)
+        )
+
+    write_durably(disk, path, b"".join(batches))
+    for _ in range(3):
+        log = a_log()
+        log.file.open()
+        check_indexes(log.indexes(), batches)
+        assert (list(log.aborts()), log.indexes().max_timestamp) == (aborts, newest_ms)
+        log.close()
+        assert (len(cache), cache.size_bytes, disk.open_files, reports) == (0, 0, {}, [])
+        folder.remove_file(segment.id, chance.choice((INDEX, TIMES, ABORTS)), segment.generation)
+
+    lost = chance.sample(range(len(batches)), 3)
+    write_durably(disk, path, with_damage(batches, lost))
+    log = a_log()
+    log.mark_suspect()
+
+    readable = [offset for run in log.runs() for offset in range(run.first_offset, run.end_offset)]
+    headers = [parse_header(batch) for place, batch in enumerate(batches) if place not in lost]
+    assert readable == [offset for each in headers for offset in range(each.base_offset, each.last_offset + 1)]
+    assert len(reports) == 1
+    with pytest.raises(KafkaStorageError) if aborts else nullcontext():
+        log.aborts()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from contextlib import suppress
 from dataclasses import replace
 from itertools import accumulate, pairwise
 from pathlib import Path
@@ -11,13 +12,30 @@ from random import Random
 
 import pytest
 from support.seeds import seeds
+from support.segments.histories import (
+    DatedDisk,
+    Piece,
+    a_folder,
+    after_power_loss,
+    check_indexes,
+    contents,
+    random_history,
+    with_damage,
+)
 from support.segments.segment_stores import TOPIC_ID
 
 from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.disk.files import OsFiles
-from walrusmq.segments.log.partition_folder import UNSYNCED, PartitionFolder
+from walrusmq.runtime.disk.whole_files import opened, write_whole
+from walrusmq.segments.log import index_files
+from walrusmq.segments.log.abort_files import read_aborts
+from walrusmq.segments.log.gaps import Gaps, encode_gaps
+from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, GAPS, UNSYNCED, PartitionFolder
+from walrusmq.segments.log.set_aside import SET_ASIDE
+from walrusmq.segments.sealed import replica_files
 from walrusmq.segments.sealed.compacted_files import salvage
-from walrusmq.segments.sealed.replica_files import SealedReplica
+from walrusmq.segments.sealed.replica_files import SealedReplica, copied_path, cut, read_part, set_aside_surplus
 from walrusmq.segments.segment import SealedSegment
 
 BATCHES = [
@@ -28,6 +46,7 @@ LOG = b"".join(BATCHES)
 SEGMENT = SealedSegment(1, 1, 0, 10, 16, len(LOG), 1000, 10, (1,))
 EPOCH = range(12, 16)
 """No checksum covers it, and it changes no record."""
+OWN_TIME_MS = 1000
 
 
 def a_replica(tmp_path: Path, own: bytes | None) -> SealedReplica:
@@ -43,6 +62,11 @@ def a_replica(tmp_path: Path, own: bytes | None) -> SealedReplica:
 
 
 def complete(replica: SealedReplica, sources: list[bytes], part_bytes: int) -> bytes:
+    fill(replica, sources, part_bytes)
+    return Path(replica.path).read_bytes()
+
+
+def fill(replica: SealedReplica, sources: list[bytes], part_bytes: int) -> None:
     while not replica.is_whole:
         if replica.check() is None:
             continue
@@ -53,7 +77,6 @@ def complete(replica: SealedReplica, sources: list[bytes], part_bytes: int) -> b
                 if replica.add(data) is not None:
                     break
         assert replica.position > begin
-    return Path(replica.path).read_bytes()
 
 
 def test_any_prefix_is_completed_from_parts_of_any_size(tmp_path):
@@ -143,3 +166,125 @@ def test_a_log_whose_sync_failed_is_written_again_even_after_another_generation_
     copy_generation(0)
     assert not mark.exists()
     assert old.read_bytes() == LOG
+
+
+def without_some_batches(chance: Random, piece: Piece) -> tuple[Piece, bytes]:
+    """A later generation that lacks some batches outside transactions, and the content of its `.gaps` file."""
+    batches = [each for each in piece.batches[:-1] if parse_header(each).is_transactional or chance.random() < 0.5]
+    batches.append(piece.batches[-1])
+    segment = replace(piece.segment, generation=3, size_bytes=sum(map(len, batches)))
+
+    gaps = Gaps()
+    next_offset = segment.first_offset
+    for header in map(parse_header, batches):
+        gaps.add(next_offset, header.base_offset)
+        next_offset = header.last_offset + 1
+    return Piece(segment, batches, piece.aborts), encode_gaps(gaps, segment)
+
+
+def fail_next(disk: DatedDisk, failing_call: str) -> None:
+    def fail(call: str) -> None:
+        if call == failing_call:
+            disk.before_call = lambda call: None
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    disk.before_call = fail
+
+
+def put_replica(disk: DatedDisk, folder: PartitionFolder, segment: SealedSegment, log: bytes, is_synced: bool) -> None:
+    path = folder.log_of(segment)
+    with opened(disk, path, create=True) as fd:
+        disk.pwrite(fd, log, 0)
+        if not is_synced:
+            fail_next(disk, "fdatasync")
+        with suppress(OSError):
+            folder.sync_log(fd, segment.id)
+    disk.set_modified_ms(path, OWN_TIME_MS)
+    write_whole(disk, folder.file(segment.id, CHECKPOINT), b"from when it was open")
+
+
+@pytest.mark.parametrize("seed", seeds(6, 300))
+@pytest.mark.parametrize("state", ["missing", "whole", "long", "short", "damaged", "unreadable", "foreign"])
+def test_a_repair_leaves_the_sealed_log_with_its_files_and_tells_whether_the_disk_was_to_blame(
+    state, seed, monkeypatch, caplog
+):
+    chance = Random(f"{state} {seed}")
+    monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
+    monkeypatch.setattr(replica_files, "PART_BYTES", chance.choice((300, 3000)))
+    disk = DatedDisk(seed)
+    folder = a_folder(disk)
+
+    earlier, piece, later = random_history(chance, 3)
+    piece, gaps = without_some_batches(chance, piece) if chance.random() < 0.5 else (piece, None)
+    segment, log = piece.segment, b"".join(piece.batches)
+    places = range(len(piece.batches))
+    own = {
+        "long": log + later.batches[0],
+        "short": log[: chance.randrange(len(log))],
+        "damaged": with_damage(piece.batches, {chance.choice(places), chance.choice(places)}),
+        "foreign": b"".join(chance.choice((earlier, later)).batches),
+    }.get(state, log)
+    if state != "missing":
+        put_replica(disk, folder, segment, own, is_synced=chance.random() < 0.5)
+
+    replica = SealedReplica(disk, folder, segment)
+    replica.begin()
+    assert replica.lacks_gaps() == (gaps is not None)
+    if gaps is not None:
+        replica.add_gaps(gaps)
+        replica.add_gaps(gaps[:-1])
+    assert not replica.lacks_gaps()
+
+    if state == "unreadable":
+        fail_next(disk, "pread")
+    is_intact = state in ("whole", "long")
+    sources = [] if is_intact else [with_damage(piece.batches, [chance.choice(places)]), log]
+    fill(replica, sources, chance.choice((50, 4000)))
+    written_ms = chance.choice((-1, 0, 5))
+    replica.finish(written_ms)
+
+    assert (replica.was_corrupt, replica.is_unreadable) == (state in ("damaged", "unreadable"), state == "unreadable")
+    if written_ms >= 0:
+        assert disk.modified_ms(replica.path) == written_ms
+    assert not folder.is_unsynced(segment.id)
+    assert not disk.open_files
+
+    stored = index_files.IndexFiles(disk, folder, segment.id, segment.generation)
+    indexes, covered = stored.load(segment.first_offset, len(log))
+    assert covered == len(log)
+    check_indexes(indexes, piece.batches)
+
+    aside = {path: data for path, data in contents(disk).items() if SET_ASIDE in path}
+    assert list(aside.values()) == ([own] if state == "foreign" else [])
+    assert all(path in caplog.text for path in aside)
+
+    disk.crash()
+    files = contents(disk)
+    aborts = read_aborts(disk, folder.file(segment.id, ABORTS, segment.generation), len(log), segment.end_offset)
+    assert files[replica.path] == log
+    assert list(aborts or ()) == piece.aborts
+    assert read_part(disk, copied_path(folder, segment.id, segment.generation, GAPS), 0, None) == (gaps or b"")
+    assert folder.file(segment.id, CHECKPOINT) not in files
+
+
+@pytest.mark.parametrize("seed", seeds(10, 300))
+def test_a_log_is_cut_only_behind_its_sealed_end_and_keeps_its_time(seed, caplog):
+    chance = Random(seed)
+    disk = DatedDisk(seed)
+    folder = a_folder(disk)
+    piece, later = random_history(chance, 2)
+    segment, log = piece.segment, b"".join(piece.batches)
+    surplus = b"".join(later.batches[: chance.randrange(3)])
+    path = folder.log_of(segment)
+    put_replica(disk, folder, segment, log + surplus, is_synced=True)
+
+    is_kept = chance.random() < 0.7
+    if is_kept:
+        set_aside_surplus(disk, folder, segment.id, segment.end_offset, chance.choice((0, len(log))))
+    else:
+        cut(disk, path, len(log))
+
+    aside = {name: data for name, data in after_power_loss(disk).items() if SET_ASIDE in name}
+    assert list(aside.values()) == ([surplus] if surplus and is_kept else [])
+    assert all(name in caplog.text for name in aside)
+    assert (contents(disk)[path], disk.modified_ms(path)) == (log, OWN_TIME_MS)
