@@ -10,6 +10,7 @@ from support.segments.segment_stores import a_store
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.runtime.disk.recovery_table import Verdict
+from walrusmq.segments.log import corruption
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, TOPIC_NAME_FILE, PartitionFolder
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import UNKNOWN_ENTRIES, LogRecovery
@@ -142,6 +143,15 @@ async def test_earlier_damage_does_not_make_a_synced_last_batch_look_torn(crashe
     assert found == (Verdict.CORRUPT, 2, next_offset)
     (kept,) = Path(crashed.folder.path).parent.glob("set-aside/*")
     assert kept.read_bytes() == garbled(3) + (last if synced_batches == 4 else b"")
+
+
+async def test_synced_offsets_are_not_used_again_if_the_search_for_intact_batches_gives_up(crashed, monkeypatch):
+    monkeypatch.setattr(corruption, "MAX_FALSE_BATCHES", 1)
+    rest = garbled(3) + garbled(6) + batch(9)
+
+    assert crashed.scan(batch(0) + rest, synced_bytes=4 * SIZE) == (Verdict.CORRUPT, 1, 12)
+    (kept,) = Path(crashed.folder.path).parent.glob("set-aside/*")
+    assert kept.read_bytes() == rest
 
 
 async def test_in_a_log_with_gaps_a_batch_with_a_wrong_offset_may_have_had_any_offset(crashed):
