@@ -227,6 +227,12 @@ class Story:
             assert quiet.high_position == quiet.log.position
             assert self.victim.undelivered_bytes() <= max(MIN_WINDOW_BYTES, 2 * SLOW * WINDOW_S) + FRAME_BYTES
 
+        # It has saved up no share of the link meanwhile.
+        for _ in range(6):
+            self.write(LARGE[-1:], [quiet])
+        await self.run(7 * FRAME_BYTES / SLOW, batches=())
+        assert 3 * FRAME_BYTES <= quiet.log.position - quiet.high_position < 6 * FRAME_BYTES
+
     async def one_narrow_link(self):
         """The victim is lost once its earlier speed is forgotten."""
         self.victim.speed = SLOW / 2
