@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import itertools
 import os
 import re
 import signal
@@ -48,6 +47,8 @@ MAX_START_ROUNDS = 3
 AFTER_START_S = 2.0
 IDLE_S = 10.0
 WARM_UP_ROUND_S = 30.0
+#: Java's compiler rests if it takes at most this share of Kafka's CPU.
+RESTING_SHARE = 0.03
 #: The longest error in a table. Standard error has all of it.
 MAX_ERROR_CHARACTERS = 100
 #: The helpers that start a node raise SystemExit.
@@ -108,7 +109,7 @@ class Comparison:
             pin_threads(kafka.pid, self._cpus)  # on one busy core, Java's compiler would need minutes
             seconds = self._warm_up(kafka, loads)
             pin_threads(kafka.pid, self._cpus[:1])
-            with self._watching_compiler("one node", [kafka.pid], seconds):
+            with self._watching_compiler(kafka.pid, seconds):
                 yield default, ours, kafka
 
     def _three_nodes(self) -> None:
@@ -126,24 +127,34 @@ class Comparison:
         self.rows("a leader is killed", ["ack_pause_ms"], _killed_leader, self._options.runs)
 
     def _warm_up(self, kafka: Target, loads: Sequence[Load]) -> float:
-        """Put load on Kafka so that the JIT compiles its hot code. Returns the seconds of load."""
-        began_s, seconds = time.monotonic(), self._options.warm_up * WARM_UP_ROUND_S * self._options.scale
-        for load in itertools.takewhile(lambda _: time.monotonic() < began_s + seconds, itertools.cycle(loads)):
-            try:
-                load.measure(kafka, self._options.scale)
-            except Exception as error:  # a cold Kafka may time out; the row fails if that happens again
-                print(f"In the warm-up, {load.name!r} failed: {error!r}", file=sys.stderr)
-                time.sleep(PAUSE_S)
+        """Repeat each load until Java's compiler rests, or the load's time is over. Returns the seconds of load."""
+        began_s = time.monotonic()
+        for load in loads:
+            end_s = time.monotonic() + self._options.warm_up * WARM_UP_ROUND_S * self._options.scale
+            while time.monotonic() < end_s:
+                if self._is_compiled(kafka, load):
+                    break
         return time.monotonic() - began_s
 
+    def _is_compiled(self, kafka: Target, load: Load) -> bool:
+        """Run a load once, and return whether Java's compiler has rested meanwhile."""
+        assert kafka.pid is not None
+        share = _compiler_share(kafka.pid)
+        try:
+            load.measure(kafka, self._options.scale)
+        except Exception as error:  # a cold Kafka may time out; the row fails if that happens again
+            print(f"In the warm-up, {load.name!r} failed: {error!r}", file=sys.stderr)
+            time.sleep(PAUSE_S)
+            return False
+        return share() <= RESTING_SHARE
+
     @contextlib.contextmanager
-    def _watching_compiler(self, name: str, pids: Sequence[int], warm_up_s: float) -> Iterator[None]:
+    def _watching_compiler(self, pid: int, warm_up_s: float) -> Iterator[None]:
         """Add a note on how much of Kafka's CPU time the JIT compiler used inside this context."""
-        compiler_s, all_s = sum(map(compiler_cpu_s, pids)), sum(map(cpu_s, pids))
+        share = _compiler_share(pid)
         yield
-        share = (sum(map(compiler_cpu_s, pids)) - compiler_s) / (sum(map(cpu_s, pids)) - all_s)
         self._notes.append(
-            f"On {name}, Kafka had {warm_up_s:.0f} s of warm-up. Java's compiler then took {share:.0%} of its CPU."
+            f"Kafka had {warm_up_s:.0f} s of warm-up. Java's compiler then took {share():.0%} of its CPU."
         )
 
     def _loads(self, loads: Sequence[Load], *targets: Target) -> None:
@@ -177,6 +188,12 @@ class Comparison:
         print(*lines, sep="\n", flush=True)
 
 
+def _compiler_share(pid: int) -> Callable[[], float]:
+    """Return a function that gives the compiler's share of a JVM's CPU time since this call."""
+    compiler_s, all_s = compiler_cpu_s(pid), cpu_s(pid)
+    return lambda: (compiler_cpu_s(pid) - compiler_s) / (cpu_s(pid) - all_s)
+
+
 def _killed_leader(index: int) -> Round:
     with local_cluster() as nodes:
         led_s, _ = pauses_s(nodes, VICTIMS["a node"], signal.SIGKILL, NODES, NODES)
@@ -205,7 +222,7 @@ def main(arguments: list[str]) -> int:
         "--warm-up",
         type=int,
         default=6,
-        help=f"rounds of {WARM_UP_ROUND_S:.0f} s for Java to compile its hot code (default 6)",
+        help=f"the most rounds of {WARM_UP_ROUND_S:.0f} s for Java to compile the code of one load (default 6)",
     )
     parser.add_argument("--scale", type=float, default=1.0, help="shortens each run, e.g. 0.1 for a first look")
     parser.add_argument(

@@ -97,18 +97,23 @@ def one_round(index: int, measures: Sequence[Callable[[], Figure]]) -> Round:
 
 
 def row(name: str, key: str, rounds: Sequence[Round]) -> str:
-    """One line of a table: each broker's median, and the median and range of their ratio within a round."""
+    """One line of a table: each broker's median, their ratio, and the range of the ratios within a round."""
     cells = [_cell(key, figures) for figures in zip(*rounds, strict=True)]
     if len(cells) > 1:
         ratios = [_value(ours, key) / _value(kafkas, key) for ours, kafkas in rounds]
-        cells.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+        our_median, kafkas_median = (_median(key, figures) for figures in zip(*rounds, strict=True))
+        cells.append(f"{our_median / kafkas_median:.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
     return f"| {name} | {UNITS[key]} | {' | '.join(cells)} |"
 
 
 def _cell(key: str, figures: Sequence[Figure]) -> str:
-    median = number(statistics.median(_value(figure, key) for figure in figures))
+    median = number(_median(key, figures))
     client_busy = statistics.median(figure.get("client_busy") or 0 for figure in figures)
     return f"{median} (the client's limit)" if key.endswith("_per_s") and client_busy >= CLIENT_LIMIT else median
+
+
+def _median(key: str, figures: Sequence[Figure]) -> float:
+    return statistics.median(_value(figure, key) for figure in figures)
 
 
 def _value(figure: Figure, key: str) -> float:

@@ -20,9 +20,9 @@ from benchmarks.target import own_broker
 ROOT = Path(__file__).parents[2]
 
 
-def test_a_ratio_compares_values_of_the_same_round():
+def test_a_ratio_is_that_of_the_row_s_figures_and_its_range_compares_values_of_the_same_round():
     rounds = [({"idle_mb": ours}, {"idle_mb": kafkas}) for ours, kafkas in ((1, 10), (2, 4), (6, 8))]
-    assert row("start", "idle_mb", rounds) == "| start | MB idle | 2 | 8 | 0.50 (0.10 to 0.75) |"
+    assert row("start", "idle_mb", rounds) == "| start | MB idle | 2 | 8 | 0.25 (0.10 to 0.75) |"
 
 
 def test_a_rate_says_if_the_client_was_its_limit():
@@ -48,19 +48,24 @@ def test_a_row_that_fails_says_so_and_the_next_one_is_measured(kind):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="asks for its cores")
-def test_the_warm_up_repeats_the_loads_until_its_time_is_over_even_if_one_fails(monkeypatch, capsys):
+def test_the_warm_up_repeats_each_load_until_the_compiler_rests_or_its_time_is_over(monkeypatch, capsys):
     served = []
+    shares = {"quick": iter([0.5, 0.01]), "endless": iter([0.5] * 9), "cold": iter([0.01] * 9)}
 
     def serve(name, target, scale):
         served.append(name)
-        if name == "cold":
+        if served.count("cold") == 1:
             raise TimeoutError
 
     clock = SimpleNamespace(monotonic=lambda: len(served) * compare.WARM_UP_ROUND_S, sleep=lambda seconds: None)
     monkeypatch.setattr(compare, "time", clock)
+    monkeypatch.setattr(compare, "_compiler_share", lambda pid: lambda: next(shares[served[-1]]))
     comparison = Comparison(argparse.Namespace(warm_up=3, scale=1), "4")
-    seconds = comparison._warm_up(None, [Load(name, partial(serve, name), ()) for name in ("warm", "cold")])
-    assert (served, seconds) == (["warm", "cold", "warm"], 3 * compare.WARM_UP_ROUND_S)
+
+    seconds = comparison._warm_up(SimpleNamespace(pid=1), [Load(name, partial(serve, name), ()) for name in shares])
+
+    assert served == ["quick"] * 2 + ["endless"] * 3 + ["cold"] * 2
+    assert seconds == 7 * compare.WARM_UP_ROUND_S
     assert "'cold' failed" in capsys.readouterr().err
 
 
