@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -18,6 +17,7 @@ from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import AddLearner, Configuration, PromoteLearners, QuorumMember
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import Message
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 
 FOLDER = "/data/metadata"
@@ -74,7 +74,7 @@ class LogGroup:
         self.forwards = 0
         self.failures: list[BaseException] = []
         self.settings = settings
-        self._monotonic = AwakeClock(time.monotonic, MAX_TIMER_GAP_S).monotonic  # a pause must not depose the leader
+        self._monotonic = AwakeClock(clocks.steady_s, MAX_TIMER_GAP_S).monotonic  # a pause must not depose the leader
 
     async def before_forward_is_answered(self) -> None:
         """Tests replace this to delay a response."""
