@@ -96,6 +96,14 @@ async def test_a_whole_cluster_stores_what_its_last_node_leads(tmp_path, monkeyp
         assert await values(new) == [b"a"]
 
 
+def watch_catch_up_rounds(node, monkeypatch):
+    """Return a list that grows with each round."""
+    rounds = []
+    hurry = node.object_store.hurry_sealed
+    monkeypatch.setattr(node.object_store, "hurry_sealed", lambda: rounds.append(1) or hurry())
+    return rounds
+
+
 def hold_segments(node, monkeypatch):
     """The node uploads no sealed segment until the event that this returns is set."""
     may_go = asyncio.Event()
@@ -122,9 +130,7 @@ async def test_the_cluster_serves_while_its_backlog_is_uploaded(tmp_path, monkey
         await nodes.put(b"a")
         await node.rollovers.begin(node.led.get("t", 0), RolloverReason.MANUAL)
 
-        rounds = []
-        hurry = node.object_store.hurry_sealed
-        monkeypatch.setattr(node.object_store, "hurry_sealed", lambda: rounds.append(1) or hurry())
+        rounds = watch_catch_up_rounds(node, monkeypatch)
         stop = asyncio.create_task(nodes[1].drain())
         await until(lambda: len(rounds) > 2)
         assert (await nodes.send(b"b")).error_code == 0
@@ -152,9 +158,7 @@ async def test_the_cluster_pauses_once_its_backlog_grows(tmp_path, monkeypatch):
         await nodes.put(b"a")
         await node.rollovers.begin(node.led.get("t", 0), RolloverReason.MANUAL)
 
-        rounds = []
-        hurry = node.object_store.hurry_sealed
-        monkeypatch.setattr(node.object_store, "hurry_sealed", lambda: rounds.append(1) or hurry())
+        rounds = watch_catch_up_rounds(node, monkeypatch)
         stop = asyncio.create_task(node.drain())
         await until(lambda: len(rounds) > 2)
         await nodes.put(b"b")

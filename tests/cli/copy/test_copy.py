@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -40,18 +40,6 @@ from walrusmq.client import Acl, TopicPartition
 from walrusmq.testing import Broker
 
 Copy = Callable[..., tuple[int, str]]
-
-
-@pytest.fixture
-def source() -> Iterator[Broker]:
-    with Broker(**SMALL) as broker:
-        yield broker
-
-
-@pytest.fixture
-def target() -> Iterator[Broker]:
-    with Broker(**SMALL) as broker:
-        yield broker
 
 
 @pytest.fixture

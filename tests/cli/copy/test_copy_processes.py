@@ -6,7 +6,6 @@ import random
 import signal
 import time
 import uuid
-from collections.abc import Iterator
 from pathlib import Path
 
 import confluent_kafka
@@ -27,18 +26,6 @@ from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin
 from walrusmq.testing import Broker, Cluster
-
-
-@pytest.fixture
-def source() -> Iterator[Broker]:
-    with Broker(**SMALL) as broker:
-        yield broker
-
-
-@pytest.fixture
-def target() -> Iterator[Broker]:
-    with Broker(**SMALL) as broker:
-        yield broker
 
 
 def started(folder: Path, source: str, target: str, *words: str) -> ForkedCommand:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -35,18 +35,6 @@ from walrusmq.testing import Broker
 
 Copy = Callable[..., tuple[int, str]]
 LONGEST = 2**31 - 1
-
-
-@pytest.fixture
-def source() -> Iterator[Broker]:
-    with Broker(**SMALL) as broker:
-        yield broker
-
-
-@pytest.fixture
-def target() -> Iterator[Broker]:
-    with Broker(**SMALL) as broker:
-        yield broker
 
 
 @pytest.fixture
