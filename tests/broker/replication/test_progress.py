@@ -1,10 +1,14 @@
 from __future__ import annotations
 
+import pytest
+
 from walrusmq.broker.replication.progress import (
     CHUNK_BYTES,
     FRAME_BYTES,
     MAX_FRAMES,
     MAX_UNACKNOWLEDGED_BYTES,
+    MIN_WINDOW_BYTES,
+    SPEED_MEMORY_S,
     FollowerProgress,
 )
 
@@ -98,3 +102,53 @@ def test_a_quiet_segment_overtakes_backlogs_and_each_segment_keeps_its_order() -
 
     for segment in range(20):
         assert [chunk.position for chunk in sent if chunk.segment == segment] == [0, 1, 2]
+
+
+def acknowledging(bytes_per_s: int, busy_share: float = 1) -> FollowerProgress[str, int]:
+    """A follower that has had this speed for half a minute, in the share of the time in which it had work."""
+    progress = FollowerProgress[str, int]()
+    for tick in range(3000):
+        if tick % round(1 / busy_share):
+            progress.measure(0.01)
+        else:
+            progress.add("a", 0, bytes(bytes_per_s // 100), 0)
+            progress.measure(0.01)
+            progress.record_answer(progress.next_frame(0.0), 0.0)
+    return progress
+
+
+@pytest.mark.parametrize("busy_share", [1, 0.25])
+@pytest.mark.parametrize(("bytes_per_s", "window_bytes"), [(1000, MIN_WINDOW_BYTES), (4_000_000, 1_000_000)])
+def test_the_speed_counts_only_the_time_with_work_and_sets_the_window(bytes_per_s, window_bytes, busy_share) -> None:
+    progress = acknowledging(bytes_per_s, busy_share)
+    assert (progress.speed, progress.window_bytes) == pytest.approx((bytes_per_s, window_bytes))
+
+    progress.add("a", 0, b"x", 0)
+    progress.measure(SPEED_MEMORY_S)
+    assert progress.speed < bytes_per_s / 3
+
+
+@pytest.mark.parametrize(
+    ("peers_speed", "backlog_bytes", "sent_s", "outpaced_from_s"),
+    [(8500, 100, 0, 2), (8300, 100, 0, None), (8500, 2200, 9, 2), (8500, 2000, 9, None), (8300, 2200, 9, None)],
+)
+def test_a_much_slower_follower_is_outpaced_once_it_has_been_behind_for_the_limit(
+    peers_speed, backlog_bytes, sent_s, outpaced_from_s
+) -> None:
+    """The frame in flight may be about to be answered, so the follower's speed may be 1,050."""
+    progress = acknowledging(1000)
+    progress.add("a", 0, bytes(100), 0)
+    progress.next_frame(sent_s)
+    progress.add("a", 0, bytes(backlog_bytes - 100), 0)
+    outpaced_s = [now_s for now_s in (0, 1, 1.9, 2, 3) if progress.is_outpaced(peers_speed, now_s, 2)]
+    assert min(outpaced_s, default=None) == outpaced_from_s
+
+
+def test_a_quiet_segment_has_room_until_the_follower_is_twice_as_far_behind() -> None:
+    progress = FollowerProgress[str, int]()
+    batch = bytes(MAX_UNACKNOWLEDGED_BYTES)
+    seen = []
+    for added in (batch, b"x", memoryview(batch)[1:], b"x"):
+        progress.add("a", 0, added, 0)
+        seen.append((progress.is_full, progress.has_room_for(65_535), progress.has_room_for(65_536)))
+    assert seen == [(False, True, False), (True, True, False), (True, True, False), (True, False, False)]

@@ -1,0 +1,1 @@
+from support.nodes.bench import bench  # noqa: F401 (a fixture)
