@@ -1,10 +1,13 @@
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
+from opentelemetry import baggage
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-from opentelemetry.trace import StatusCode
+from opentelemetry.trace import SpanKind, StatusCode
 
 from walrusmq import blocking
 from walrusmq.client import BrokerError, Consumer, Producer
@@ -73,3 +76,61 @@ async def test_spans_have_the_attributes_of_the_conventions(bootstrap: str, topi
         assert "messaging.batch.message_count" not in attributes
     assert "messaging.kafka.offset" not in spans["send"]
     assert spans["process"]["error.type"] == "ZeroDivisionError"
+
+
+def test_a_record_that_is_refused_at_once_ends_its_span_as_failed() -> None:
+    def refuse(headers):
+        sent_headers.extend(headers)
+        raise ValueError("too large")
+
+    provider, exporter = recording()
+    sent_headers = []
+    with pytest.raises(ValueError, match="too large"):
+        Tracing(provider).send("t", (("own", b"1"), ("traceparent", b"stale")), refuse)
+
+    (span,) = exporter.get_finished_spans()
+    assert (span.name, span.kind, span.status.description) == ("send t", SpanKind.PRODUCER, "too large")
+    assert dict(span.attributes) == about("send") | {"error.type": "ValueError"}
+    assert [name for name, _ in sent_headers] == ["own", "traceparent"]
+    assert f"{span.context.span_id:016x}".encode() in sent_headers[1][1]
+
+
+def about(operation):
+    names = {"messaging.operation.name": operation, "messaging.operation.type": operation}
+    return names | {"messaging.system": "kafka", "messaging.destination.name": "t"}
+
+
+def record(offset=0, key=None, headers=()):
+    return SimpleNamespace(topic="t", partition=2, offset=offset, key=key, value=b"", headers=headers)
+
+
+TRACED = (("traceparent", f"00-{1:032x}-{7:016x}-01".encode()), ("baggage", b"user=ada"))
+PARTITION = {"messaging.destination.partition.id": "2"}
+
+
+@pytest.mark.parametrize(("key", "shown"), [("k", "k"), (b"k", "k"), (b"\xff", None), (7, None), (None, None)])
+def test_a_single_record_is_described_and_its_baggage_lasts_for_its_block(key, shown) -> None:
+    provider, exporter = recording()
+    tracing = Tracing(provider)
+    tracing.for_client("another", "host", 1)
+
+    tracing.receive([record(key=key, headers=TRACED)], None)
+    with tracing.process(record(key=key, headers=TRACED), "g") as current:
+        assert baggage.get_baggage("user") == "ada"
+    assert baggage.get_baggage("user") is None
+
+    described = PARTITION | {"messaging.kafka.offset": 0} | ({"messaging.kafka.message.key": shown} if shown else {})
+    assert [(span.name, span.kind, dict(span.attributes)) for span in exporter.get_finished_spans()] == [
+        ("receive t", SpanKind.CLIENT, about("receive") | described),
+        ("process t", SpanKind.CONSUMER, about("process") | described | {"messaging.consumer.group.name": "g"}),
+    ]
+    assert current.parent.span_id == 7
+
+
+def test_a_batch_links_only_to_the_traced_ones_of_its_first_records() -> None:
+    provider, exporter = recording()
+    Tracing(provider).receive([record(), *(record(offset, headers=TRACED) for offset in range(1, 130))], None)
+
+    (span,) = exporter.get_finished_spans()
+    assert dict(span.attributes) == about("receive") | PARTITION | {"messaging.batch.message_count": 130}
+    assert [link.attributes["messaging.kafka.offset"] for link in span.links] == list(range(1, 128))

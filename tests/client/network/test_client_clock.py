@@ -209,6 +209,36 @@ async def test_a_load_is_no_part_of_a_stall_until_the_loop_has_been_calm(client,
     assert clock.has_stalled == has_stalled
 
 
+@in_client_time
+async def test_the_clock_neither_goes_back_nor_stops_if_a_test_sets_the_loops_time_back(client):
+    clock = client.start()
+    block(5)
+    await asyncio.sleep(3)
+    began_s, pulses = clock.monotonic(), clock.pulses
+
+    block(-100)
+    assert clock.monotonic() == pytest.approx(began_s)
+
+    await asyncio.sleep(2 * PULSE_S + 0.01)
+    assert (clock.monotonic(), clock.pulses) == (pytest.approx(began_s + 2 * PULSE_S + 0.01), pulses + 3)
+
+
+@in_client_time
+async def test_the_pulse_lasts_until_the_last_client_is_closed(client):
+    other = Client()
+    clock = client.start()
+    other.start()
+    for leaving, counted_s in [(client, UNNOTICED_S), (other, 9)]:
+        clock.remove(leaving)
+        began_s = clock.monotonic()
+        block(9)
+        assert clock.monotonic() - began_s == pytest.approx(counted_s)
+
+    pulses = clock.pulses
+    await asyncio.sleep(9)
+    assert clock.pulses == pulses
+
+
 @asynccontextmanager
 async def silent_broker():
     """A connection that never gets an answer."""

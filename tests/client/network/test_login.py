@@ -8,6 +8,7 @@ import ssl
 import subprocess
 from collections.abc import Iterator
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import confluent_kafka.admin as confluent
 import pytest
@@ -18,7 +19,7 @@ from support.processes.broker_process import free_address
 from support.waiting import until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer
-from walrusmq.client.network.login import Login, LoginFailed
+from walrusmq.client.network.login import Login, LoginFailed, NoToken
 from walrusmq.faststream import WalrusBroker
 
 ADA = {"sasl_plain_username": "ada", "sasl_plain_password": "oysters"}
@@ -108,6 +109,91 @@ async def test_scram_rejects_an_impostor_broker(challenge: bytes, complaint: str
 
     with pytest.raises(LoginFailed, match=complaint):
         await Login("SCRAM-SHA-256", "ada", "oysters").run(pretend)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (("PLAIN", None, None, None), None),
+        (("PLAIN", None, None, "token"), Login("OAUTHBEARER", "", "", "token")),
+        (("OAUTHBEARER", None, None, "token"), Login("OAUTHBEARER", "", "", "token")),
+        (("PLAIN", "ada", "oysters", None), Login("PLAIN", "ada", "oysters")),
+        (("SCRAM-SHA-512", "ada", "oysters", None), Login("SCRAM-SHA-512", "ada", "oysters")),
+        (("plain", "ada", "oysters", None), "must be one of"),
+        (("PLAIN", "ada", "oysters", "token"), "go together"),
+        (("SCRAM-SHA-256", None, None, "token"), "go together"),
+        (("OAUTHBEARER", "ada", "oysters", None), "go together"),
+        (("PLAIN", "ada", None, None), "needs both"),
+        (("PLAIN", None, "oysters", None), "needs both"),
+        (("PLAIN", "ada", "", None), "needs both"),
+        (("SCRAM-SHA-256", None, None, None), "needs both"),
+    ],
+)
+def test_the_arguments_give_a_whole_login_or_none(arguments, expected) -> None:
+    if isinstance(expected, str):
+        with pytest.raises(ValueError, match=expected):
+            Login.of(*arguments)
+    else:
+        assert Login.of(*arguments) == expected
+
+
+async def fresh_token() -> str:
+    return "abc"
+
+
+@pytest.mark.parametrize(
+    ("tokens", "more"),
+    [
+        (" abc\n", b""),
+        (lambda: "abc", b""),
+        (fresh_token, b""),
+        (lambda: fresh_token(), b""),
+        (SimpleNamespace(token=fresh_token, extensions=lambda: {"pool": "7"}), b"pool=7\1"),
+    ],
+)
+async def test_each_kind_of_provider_gives_the_message_of_the_rfc(tokens, more) -> None:
+    exchange = AsyncMock(return_value=b"")
+    await Login.of("OAUTHBEARER", None, None, tokens).run(exchange)
+    exchange.assert_awaited_once_with(b"n,,\1auth=Bearer abc\1" + more + b"\1")
+
+
+@pytest.mark.parametrize(
+    ("tokens", "kind", "message"),
+    [
+        ("two words", LoginFailed, "the token isn't one word of ASCII text; check sasl_oauth_token_provider"),
+        (lambda: b"abc", LoginFailed, "the token isn't one word of ASCII text; check sasl_oauth_token_provider"),
+        (Mock([], side_effect=OSError("down")), NoToken, "there is no token to log in with: down"),
+        ("abc", LoginFailed, "the broker refused the token: expired"),
+    ],
+)
+async def test_a_token_that_is_missing_or_refused_says_why(tokens, kind, message) -> None:
+    with pytest.raises(LoginFailed) as raised:
+        await Login.of("OAUTHBEARER", None, None, tokens).run(AsyncMock(return_value=b"expired"))
+    assert (type(raised.value), str(raised.value)) == (kind, message)
+
+
+async def test_scram_follows_the_example_of_its_rfc(monkeypatch) -> None:
+    """RFC 7677, section 3."""
+    nonces = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
+    answers = [nonces + b",s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096", b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=,x=y"]
+    exchange = AsyncMock(side_effect=answers)
+    monkeypatch.setattr(secrets, "token_hex", lambda _: "rOprNGfwEbeRWgbNEkqO")
+
+    await Login("SCRAM-SHA-256", "user", "pencil").run(exchange)
+    assert [call.args[0] for call in exchange.await_args_list] == [
+        b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO",
+        b"c=biws," + nonces + b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "start"), [("PLAIN", b"\0a=b,\xff\0oysters"), ("SCRAM-SHA-256", b"n,,n=a=3Db=2C\xff,r=")]
+)
+async def test_any_user_name_can_be_sent(mechanism, start) -> None:
+    exchange = AsyncMock(side_effect=LoginFailed)
+    with pytest.raises(LoginFailed):
+        await Login(mechanism, "a=b,\udcff", "oysters").run(exchange)
+    assert exchange.await_args.args[0].startswith(start)
 
 
 def make_renewals_due(client) -> list:

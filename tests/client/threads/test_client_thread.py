@@ -4,9 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import inspect
 import threading
 import weakref
+from unittest.mock import Mock
 
+import pytest
+from support.waiting import eventually, until
+
+from walrusmq.client import ClientError, Closed
+from walrusmq.client.threads import client_thread
 from walrusmq.client.threads.client_thread import Call, ClientThread
 
 
@@ -27,3 +34,159 @@ def test_a_finished_calls_task_is_not_freed_in_the_callers_thread() -> None:
 
     del call
     assert freed_in == [thread.ident]
+
+
+@pytest.fixture
+def thread():
+    thread = ClientThread.open("test")
+    yield thread
+    thread.release()
+
+
+def run(thread, work, undo=None):
+    return thread.wait_for(Call(work), contextvars.copy_context(), undo)
+
+
+async def fail(error):
+    raise error
+
+
+@pytest.mark.parametrize("error", [KeyError(), SystemExit(), KeyboardInterrupt()])
+def test_a_call_gets_its_error_and_the_loop_goes_on(thread, caplog, error) -> None:
+    undo = Mock()
+    with pytest.raises(type(error)):
+        run(thread, fail(error), undo)
+
+    assert run(thread, asyncio.sleep(0, "next")) == "next"
+    assert (undo.called, len(caplog.messages)) == (False, 0 if isinstance(error, Exception) else 1)
+
+
+def test_a_call_runs_in_its_callers_context(thread) -> None:
+    async def read():
+        return name.get()
+
+    name = contextvars.ContextVar("name")
+    name.set("caller")
+    assert run(thread, read()) == "caller"
+
+
+def test_a_call_that_could_never_be_answered_raises(thread, monkeypatch) -> None:
+    async def from_inside():
+        run(thread, asyncio.sleep(0))
+
+    with pytest.raises(ClientError, match="can't wait for its own client"):
+        run(thread, from_inside())
+    with pytest.raises(Closed, match="is closed"):
+        run(thread, fail(asyncio.CancelledError()))
+
+    work = asyncio.sleep(0)
+    with monkeypatch.context() as patch, pytest.raises(Closed, match="forked"):  # noqa: PT012
+        patch.setattr("os.getpid", lambda: 0)
+        run(thread, work)
+    assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
+
+
+class Interrupted:
+    """A call's lock, whose wait ends with Ctrl-C once the condition holds."""
+
+    def __init__(self, condition):
+        self._condition = condition
+
+    def acquire(self):
+        eventually(self._condition)
+        raise KeyboardInterrupt
+
+    def release(self):
+        """Nobody waits any more."""
+
+
+@pytest.mark.parametrize("has_undo", [False, True])
+@pytest.mark.parametrize("has_succeeded", [False, True])
+def test_ctrl_c_cancels_a_call_or_undoes_it(thread, has_undo, has_succeeded) -> None:
+    undo = Mock()
+    call = Call(asyncio.sleep(0 if has_succeeded else 99))
+    call.ended = Interrupted(lambda: call.has_result if has_succeeded else call.task)
+    with pytest.raises(KeyboardInterrupt):
+        thread.wait_for(call, contextvars.copy_context(), undo if has_undo else None)
+
+    run(thread, asyncio.sleep(0))
+    assert (call.task.cancelled(), undo.call_count) == (not has_succeeded, has_undo and has_succeeded)
+
+
+def test_a_release_lets_tasks_and_generators_end_and_then_refuses_calls() -> None:
+    async def generate():
+        try:
+            yield
+        finally:
+            ended.append("generator")
+
+    async def linger():
+        await until(lambda: len(asyncio.all_tasks()) > 1 and has_left.is_set())
+        ended.append("task")
+
+    async def leave_behind():
+        await anext(generator)
+        return asyncio.create_task(linger())
+
+    ended = []
+    has_left = threading.Event()
+    generator = generate()
+    thread = ClientThread.open("test")
+    run(thread, leave_behind())
+    has_left.set()
+
+    thread.release()
+    assert (ended, thread.loop.is_closed()) == (["task", "generator"], True)
+
+    work = asyncio.sleep(0)
+    with pytest.raises(Closed):
+        run(thread, work)
+    assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
+
+
+def test_a_loop_that_stops_wakes_its_callers() -> None:
+    async def stop():
+        asyncio.get_running_loop().stop()
+        await asyncio.Future()
+
+    thread = ClientThread.open("test")
+    call = Call(stop())
+    with pytest.raises(Closed):
+        thread.wait_for(call, contextvars.copy_context())
+
+    call.task._log_destroy_pending = False
+    thread.release()
+
+
+def test_clients_share_the_loop_that_runs_in_their_real_thread(thread, monkeypatch) -> None:
+    """Under gevent, a new thread sees the running loop of the others."""
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio, "_get_running_loop", lambda: thread.loop)
+        assert ClientThread.open("second") is thread
+
+        patch.setattr(asyncio, "_get_running_loop", object)
+        with pytest.raises(ClientError, match="under gevent"):
+            ClientThread.open("beside another loop")
+
+    thread.release()
+    assert run(thread, asyncio.sleep(0, "still there")) == "still there"
+
+
+@pytest.mark.parametrize(("is_exiting", "has_threads"), [(False, True), (True, True), (True, False), (False, False)])
+def test_a_function_runs_in_a_new_thread_or_else_in_one_that_waits(
+    thread, monkeypatch, is_exiting, has_threads
+) -> None:
+    async def find_thread():
+        return await asyncio.to_thread(threading.get_ident)
+
+    def wait_until_lent(*arguments):
+        eventually(lambda: thread._functions._lenders or not is_exiting)
+        return False
+
+    monkeypatch.setattr(client_thread, "is_exiting", lambda: is_exiting)
+    if not has_threads:
+        monkeypatch.setattr(client_thread, "try_to_start", wait_until_lent)
+
+    found = [run(thread, find_thread()) for _ in range(2)]
+    places = {{threading.get_ident(): "caller", thread.ident: "loop"}.get(ident, "new") for ident in found}
+    assert places == {"new" if has_threads else "caller" if is_exiting else "loop"}

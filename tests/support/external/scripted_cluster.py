@@ -26,12 +26,20 @@ class ScriptedCluster(BrokerScript):
 
     def __init__(self, monkeypatch):
         super().__init__(port=1)
+        self.nodes = [1, 2]
+        self.controller_id = 1
         self.leaders = [1]
         self.topic_id = TOPIC_ID
         self.topic_error = 0
 
         #: How long a response takes, by API.
         self.delays_s = {}
+        #: The ports where nothing listens, and those that take requests but answer none.
+        self.refusing = set()
+        self.silent = set()
+        #: The time and the port of each attempt to connect.
+        self.dials = []
+        self.links = []
 
         producer_ids = itertools.count()
         self.answers["Metadata"] = self._describe
@@ -41,18 +49,37 @@ class ScriptedCluster(BrokerScript):
     def times_s(self, api):
         return [each.at_s for each in self.requests(api)]
 
+    def nodes_asked(self, api):
+        return [each.node_id for each in self.requests(api)]
+
+    def open_ports(self):
+        return sorted(link.node_id for link in self.links if not link.is_closing())
+
+    def kill(self, node_id):
+        """End a node's connections, and refuse new ones."""
+        self.refusing.add(node_id)
+        for link in self.links:
+            if link.node_id == node_id and not link.is_closing():
+                link.protocol.connection_lost(None)
+
     async def _dial(self, protocol, host, port, ssl_context, addresses):
-        protocol.connection_made(_Link(self, port, protocol))
+        self.dials.append((elapsed_s(), port))
+        if port in self.refusing:
+            raise ConnectionRefusedError
+
+        self.links.append(_Link(self, port, protocol))
+        protocol.connection_made(self.links[-1])
 
     def _describe(self, request):
-        nodes = [MetadataResponseBroker(node_id=number, host=HOST, port=number) for number in (1, 2)]
+        nodes = [MetadataResponseBroker(node_id=number, host=HOST, port=number) for number in self.nodes]
         partitions = [
             MetadataResponsePartition(partition_index=at, leader_id=leader) for at, leader in enumerate(self.leaders)
         ]
         topic = MetadataResponseTopic(
             name="t", topic_id=self.topic_id, error_code=self.topic_error, partitions=partitions
         )
-        return MetadataResponse(brokers=nodes, controller_id=1, topics=[topic] if request.topics else [])
+        topics = [topic] if request.topics else []
+        return MetadataResponse(brokers=nodes, controller_id=self.controller_id, topics=topics)
 
 
 class _Link(asyncio.Transport):
@@ -63,16 +90,16 @@ class _Link(asyncio.Transport):
             super().__init__({"socket": closed})
 
         self._cluster = cluster
-        self._node_id = node_id
-        self._protocol = protocol
+        self.node_id = node_id
+        self.protocol = protocol
 
         self._responses = deque()
         self._busy_until = 0
         self._is_closed = False
 
     def write(self, data):
-        asked = self._cluster.receive(bytes(data[4:]), self._node_id, elapsed_s())
-        if asked.api == "Produce" and asked.request.acks == 0:
+        asked = self._cluster.receive(bytes(data[4:]), self.node_id, elapsed_s())
+        if self.node_id in self._cluster.silent or (asked.api == "Produce" and asked.request.acks == 0):
             return
 
         loop = asyncio.get_running_loop()
@@ -85,12 +112,12 @@ class _Link(asyncio.Transport):
         if self._is_closed:
             return
         if response is None:
-            self._protocol.connection_lost(None)
+            self.protocol.connection_lost(None)
             return
 
         frame = asked.frame_of(response)
-        self._protocol.get_buffer(-1)[: len(frame)] = frame
-        self._protocol.buffer_updated(len(frame))
+        self.protocol.get_buffer(-1)[: len(frame)] = frame
+        self.protocol.buffer_updated(len(frame))
 
     def close(self):
         self._is_closed = True
