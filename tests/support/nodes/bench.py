@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
+import math
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -24,14 +26,94 @@ from walrusmq.broker.metadata.commands import (
     EndSession,
     MarkStopping,
     NamedValue,
+    RemoveNode,
     ResourceType,
     SetConfigs,
     SetFeatureLevel,
 )
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import DRAINING, confirmations
+from walrusmq.consensus.raft.configuration import Change, Configuration, QuorumMember
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.timing.clocks import SystemClock
+
+
+class PlayedLog:
+    """The metadata log, its Raft core and its leadership in one. Node 1 leads, and hears from all but the `silent`."""
+
+    def __init__(self, bench: Bench, me: int, nodes: int) -> None:
+        self._bench = bench
+        self.core = self.log = self
+        self.node_id = me
+        self.leader = self.term = 1
+        self.first_index = self.configuration_index = 0
+        self.commit = self.persisted_index = 500
+        self.is_ready = True
+        self.quorum_confirmed_s = math.inf
+        self.config = SimpleNamespace(election_min_s=0.5, election_max_s=1.0, idle_heartbeat_s=1.0)
+        self.reserve = SimpleNamespace(used_percent=0)
+        self.set_members(range(1, nodes + 1))
+
+        self.silent: dict[int, float] = {}
+        """For how many seconds."""
+        self.behind: dict[int, int] = {}
+        """By how many entries."""
+        self.end_idle = bench.noting("end idle")
+        self.give_way = bench.noting("give way to")
+        self.leader_has_crashed = bench.noting("depose")
+        self.transfer_leadership = bench.noting("transfer to", 0.12)
+
+    def set_members(self, voters: Iterable[int], learners: Iterable[int] = ()) -> None:
+        roles = dict.fromkeys(voters, True) | dict.fromkeys(learners, False)
+        members = (QuorumMember(each, f"node-{each}", 9093, is_voter) for each, is_voter in sorted(roles.items()))
+        self.configuration = Configuration(tuple(members))
+
+    @property
+    def is_alone(self) -> bool:
+        return len(self.configuration.members) == 1
+
+    @property
+    def applied_index(self) -> int:
+        return self._bench.image.applied_index
+
+    @property
+    def leadership(self) -> PlayedLog | None:
+        return self if self.leader == self.node_id else None
+
+    @property
+    def may_serve(self) -> bool:
+        return self.is_ready and self.leader == self.node_id
+
+    def is_member(self, node_id: int) -> bool:
+        return self.configuration.member(node_id) is not None
+
+    def configuration_at(self, index: int) -> Configuration:
+        return self.configuration
+
+    def heard_s(self, node_id: int) -> float:
+        return self._bench.parts.awake.monotonic() - self.silent.get(node_id, 0)
+
+    def heard_within(self, seconds: float, now_s: float) -> set[int]:
+        return {each.node_id for each in self.configuration.members if self.heard_s(each.node_id) >= now_s - seconds}
+
+    def match_index(self, node_id: int) -> int:
+        return self.commit - self.behind.get(node_id, 0)
+
+    def add_empty_entry(self) -> int:
+        self._bench.note("empty entry")
+        self.commit += 1
+        return self.commit
+
+    async def change_members(self, change: Change) -> None:
+        await self._bench.commit(str(change))
+        self.configuration = self.configuration.with_change(change)
+
+    async def wait_until(self, holds: Callable[[], object], timeout_s: float | None) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not holds():  # noqa: ASYNC110
+                    await asyncio.sleep(1 / 64)
+        return bool(holds())
 
 
 class Bench(logging.Handler):
@@ -50,9 +132,14 @@ class Bench(logging.Handler):
 
     def build(self, nodes: int = 3, *, me: int = 1, level: int = FEATURE_LEVEL, racks: str = "", **given: Any) -> Bench:
         """Nodes 1 to ``nodes`` are live voters, and this one serves. ``given`` are its settings."""
-        self.log = SimpleNamespace(is_alone=nodes == 1, leader=1, core=SimpleNamespace(), wait_until=self._wait_until)
-        self.log.core.configuration = SimpleNamespace(voters=set(range(1, nodes + 1)))
-        proposer = SimpleNamespace(log=self.log, propose=self.propose, propose_batched=self.propose, controller_id=1)
+        self.log = PlayedLog(self, me, nodes)
+        proposer = SimpleNamespace(
+            log=self.log,
+            propose=self.propose,
+            propose_batched=self.propose,
+            others_have_applied=self.noting("others have applied", 0),
+            shares=SimpleNamespace(),
+        )
 
         self.parts = build_parts(settings(self.folder, **given), OsFiles(), SystemClock())._replace(proposer=proposer)
         self.image = self.parts.image
@@ -108,17 +195,15 @@ class Bench(logging.Handler):
         asyncio.get_running_loop().call_later(seconds, action, *arguments)
 
     async def propose(self, command: Any) -> Any:
-        self.note(f"propose {type(command).__name__}")
         self.proposed.append(command)
+        await self.commit(f"propose {type(command).__name__}")
+        return self.apply(command)
+
+    async def commit(self, text: str) -> None:
+        self.note(text)
         await asyncio.sleep(self.commit_s)
         if self.refusals:
             raise self.refusals.pop(0)
-        return self.apply(command)
-
-    async def _wait_until(self, holds: Any, timeout_s: float | None) -> None:
-        async with asyncio.timeout(timeout_s):
-            while not holds():  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
 
     def apply(self, command: Any) -> Any:
         return self.image.apply(self.image.applied_index + 1, command)
@@ -131,6 +216,10 @@ class Bench(logging.Handler):
 
     def kill(self, node_id: int) -> None:
         self.apply(EndSession(node_id=node_id, incarnation=self.image.nodes[node_id].incarnation))
+
+    def remove(self, node_id: int) -> None:
+        heirs = sorted(self.image.nodes)
+        self.apply(RemoveNode(node_id=node_id, incarnation=self.image.nodes[node_id].incarnation, heirs=heirs))
 
     def mark_stopping(self, node_id: int) -> None:
         self.apply(MarkStopping(node_id=node_id, incarnation=self.image.nodes[node_id].incarnation))
