@@ -5,7 +5,8 @@
 
 mutmut's own runner copies the tree, and skips properties. This one changes no file. It collects the tests once, and
 runs them with probes, to learn which tests reach each mutant's line. Then it forks for each mutant. The child swaps the
-function's code, and runs those tests until one fails. Processes that a test starts get the probes and the mutant too.
+function's code, and runs the nearest of those tests until one fails. The survivors then share one run of their other
+tests. Processes that a test starts get the probes and the mutants too.
 """
 
 from __future__ import annotations
@@ -35,10 +36,9 @@ from targets import GROUPS, TESTS
 ALL = "all"
 #: Which of its tests a group runs, unless it has ``marks``.
 QUICK_MARKS = "not slow and not soak and not gateway"
-#: The time of the tests that one mutant gets, unless its group has ``budget_s``. A survivor's line says how many tests
-#: that were.
-BUDGET_S = 2.0
-WHOLE_SOURCE = {"tests": [""], "marks": "not slow and not soak and not containers", "budget_s": 20.0, "sample": 120}
+#: The time of the tests that a mutant gets for itself.
+BUDGET_S = 4.0
+WHOLE_SOURCE = {"tests": [""], "marks": "not slow and not soak and not containers", "sample": 120}
 #: A group with more mutants than this gets a sample of them.
 SAMPLE = 1000
 #: A test hangs if it takes three times as long as without the mutant, and this much more.
@@ -139,7 +139,32 @@ def try_mutant(mutant, tests, _):
     return "survived"
 
 
-def chosen_tests(mutant, reaching, budget_s):
+def try_together(remaining, tests, _):
+    """The outcome of each mutant that one of the tests catches. ``remaining`` has the tests that each hasn't had yet.
+
+    A survivor rarely fails a further test. So they are planted at once, and tried singly only after a failure.
+    """
+    own = {mutant: [test for test in tests if test.item in items] for mutant, items in remaining.items()}
+    own = {mutant: some for mutant, some in own.items() if some}
+    sources = {mutant.function: mutant.source for mutant in own}
+    needed = [test for test in tests if any(test.item in remaining[mutant] for mutant in own)]
+
+    suspects = list(own)
+    if not needed or in_child(partial(first_failure, sources, needed)) == -1:
+        suspects = [mutant for mutant in own if sources[mutant.function] != mutant.source]  # it shares its function
+
+    outcomes = {mutant.description: try_mutant(mutant, own[mutant], None) for mutant in suspects}
+    return {description: outcome for description, outcome in outcomes.items() if outcome in CAUGHT}
+
+
+def by_file(tests, path_of):
+    files = defaultdict(list)
+    for test in tests:
+        files[path_of(test)].append(test)
+    return list(files.values())
+
+
+def nearest_tests(mutant, reaching, budget_s):
     """The tests of the mutant's own module and folder first, and then the quickest."""
     *folders, module = mutant.function.__module__.split(".")[1:]
 
@@ -181,16 +206,43 @@ class Mutations:
         gc.freeze()
 
         tests = list(self._survey(session.items, probes))
-        reaching = [[test for test in tests if probes[each.function, each.line] in test.probes] for each in mutants]
-        chosen = [chosen_tests(mutant, some, self._budget_s) for mutant, some in zip(mutants, reaching, strict=True)]
-
-        works = [partial(try_mutant, mutant, some) for mutant, some in zip(mutants, chosen, strict=True)]
-        for at, outcome in in_children(works, self._jobs):
-            self.outcomes[mutants[at].folder][outcome] += 1
-            if outcome != "killed":
-                counts = f"[{len(chosen[at])} of {len(reaching[at])} tests]"
-                print(f"{outcome}: {mutants[at].description}  {counts}", flush=True)
+        reaching = {
+            each: [test for test in tests if probes[each.function, each.line] in test.probes] for each in mutants
+        }
+        self._try_others(self._try_nearest(reaching), tests, reaching)
         return True
+
+    def _try_nearest(self, reaching):
+        """Returns the survivors, each with the items of the tests that it hasn't had."""
+        mutants = list(reaching)
+        chosen = [nearest_tests(mutant, reaching[mutant], self._budget_s) for mutant in mutants]
+        works = [partial(try_mutant, mutant, some) for mutant, some in zip(mutants, chosen, strict=True)]
+
+        remaining = {}
+        for at, outcome in in_children(works, self._jobs):
+            mutant = mutants[at]
+            items = {test.item for test in reaching[mutant]} - {test.item for test in chosen[at]}
+            if outcome == "survived" and items:
+                remaining[mutant] = items
+            else:
+                self._count(mutant, outcome, reaching[mutant])
+        return remaining
+
+    def _try_others(self, remaining, tests, reaching):
+        """Each file's child is forked at its turn, so it leaves out the mutants that have been caught by then."""
+        works = [partial(try_together, remaining, part) for part in by_file(tests, lambda test: test.item.path)]
+        for _, caught in in_children(works if remaining else [], self._jobs):
+            for mutant in [each for each in remaining if each.description in caught]:
+                del remaining[mutant]
+                self._count(mutant, caught[mutant.description], reaching[mutant])
+
+        for mutant in remaining:
+            self._count(mutant, "survived", reaching[mutant])
+
+    def _count(self, mutant, outcome, tests):
+        self.outcomes[mutant.folder][outcome] += 1
+        if outcome != "killed":
+            print(f"{outcome}: {mutant.description}  [{len(tests)} tests]", flush=True)
 
     def _survey(self, items, probes):
         numbers = defaultdict(dict)
@@ -198,11 +250,7 @@ class Mutations:
             numbers[function][line] = number
         sources = {function: changes.with_probes(function, lines) for function, lines in numbers.items()}
 
-        files = defaultdict(list)
-        for item in items:
-            files[item.path].append(item)
-
-        parts = list(files.values())
+        parts = by_file(items, lambda item: item.path)
         for at, found in in_children([partial(survey, part, sources, len(probes)) for part in parts], self._jobs):
             assert found is not None, f"{parts[at][0].path} has ended its process"
             for item, (has_passed, wall_s, reached) in zip(parts[at], found, strict=True):
@@ -225,8 +273,9 @@ def parse_arguments():
     parser.add_argument("tests", nargs="*", metavar="TEST", help="paths for pytest, in place of the group's own")
     parser.add_argument("--seed", type=int, default=1, help="chooses the sample of `all`")
     parser.add_argument("--only", action="append", metavar="PACKAGE", help="a part of `all`, such as client.consumer")
+    parser.add_argument("--marks", help="chooses the tests as pytest's -m does, such as 'slow and not soak'")
     parser.add_argument("--sample", type=int, help="how many mutants are tried")
-    parser.add_argument("--budget-s", type=float, help="the time of the tests that one mutant gets")
+    parser.add_argument("--budget-s", type=float, default=BUDGET_S, help="the time that a mutant gets for itself")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many tests run at once")
     return parser.parse_args()
 
@@ -243,8 +292,9 @@ def main():
             mutants = sample_of_group(target["code"], count)
         return [each for each in mutants if re.search(arguments.pattern, each.description)]
 
-    mutations = Mutations(draw_mutants, arguments.budget_s or target.get("budget_s", BUDGET_S), arguments.jobs)
-    options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", target.get("marks", QUICK_MARKS)]
+    mutations = Mutations(draw_mutants, arguments.budget_s, arguments.jobs)
+    marks = arguments.marks or target.get("marks", QUICK_MARKS)
+    options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", marks]
     paths = arguments.tests or [str(TESTS / each) for each in target["tests"]]
 
     status = pytest.main([*options, *paths], [mutations])
