@@ -21,37 +21,12 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import SerializationContext
 from fastavro.read import SchemaResolutionError
+from support.avro_schemas import PRICE, array, enum, field, logical, parse, record
 
 from walrusmq.schemas.avro import AvroSchema
 from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
 
-
-def parse(schema, **references):
-    return AvroSchema.parse(json.dumps(schema), references)
-
-
-def record(*fields, name="Tide", **more):
-    return {"type": "record", "name": name, "fields": list(fields), **more}
-
-
-def field(name, kind, **more):
-    return {"name": name, "type": kind, **more}
-
-
-def enum(*symbols, **more):
-    return {"type": "enum", "name": "Moon", "symbols": list(symbols), **more}
-
-
-def array(items):
-    return {"type": "array", "items": items}
-
-
-def logical(name, kind, /, **more):
-    return {"type": kind, "logicalType": name, **more}
-
-
-PRICE = logical("decimal", "bytes", precision=6, scale=2)
 CHAIN = record(field("next", ["null", "Tide"]))
 
 

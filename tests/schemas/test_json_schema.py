@@ -11,33 +11,25 @@ import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.json_schema import JSONSerializer
 from confluent_kafka.serialization import SerializationContext
+from support.json_schemas import (
+    ARRAY,
+    DRAFT_4,
+    DRAFT_7,
+    DRAFT_2019,
+    DRAFT_2020,
+    INTEGER,
+    NUMBER,
+    OBJECT,
+    TEXT,
+    fits,
+    having,
+    parse,
+)
 
 from walrusmq.schemas.json_schema import JsonSchema, patterns
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
 
 SEEDS = 250
-TEXT, NUMBER, INTEGER = {"type": "string"}, {"type": "number"}, {"type": "integer"}
-ARRAY, OBJECT = {"type": "array"}, {"type": "object"}
-DRAFT_4 = {"$schema": "http://json-schema.org/draft-04/schema#"}
-DRAFT_7 = {"$schema": "http://json-schema.org/draft-07/schema#"}
-DRAFT_2019 = {"$schema": "https://json-schema.org/draft/2019-09/schema"}
-DRAFT_2020 = {"$schema": "https://json-schema.org/draft/2020-12/schema"}
-
-
-def parse(schema, references=None):
-    return JsonSchema.parse(json.dumps(schema), references or {})
-
-
-def having(others=True, **properties):
-    return {**OBJECT, "properties": properties, "additionalProperties": others}
-
-
-def fits(schema, value):
-    try:
-        schema.encode(value)
-    except DoesNotFit:
-        return False
-    return True
 
 
 def test_the_canonical_text_only_loses_white_space_and_normalizing_sorts_keys():

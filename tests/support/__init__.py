@@ -6,5 +6,6 @@
 - `disks` and `timing` control a node's surroundings, and ``profiles`` imitates other operating systems.
 - `external` runs other people's programs, `releases` records our earlier ones, and `wire_vectors` checks the codecs.
 
-Tests of every kind use `waiting`, `ports`, `seeds`, `skips` and `systems`.
+`avro_schemas` and `json_schemas` write schemas. Tests of every kind use `waiting`, `ports`, `seeds`, `skips` and
+`systems`.
 """
