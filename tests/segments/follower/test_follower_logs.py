@@ -9,75 +9,22 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
+from support.segments.followers import KEY, SEGMENT, Follower, take
 from support.segments.segment_stores import TOPIC_ID, a_store
 from support.waiting import until
 
-from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.segments.follower import follower_log
-from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.segment import OpenSegment
-from walrusmq.segments.store import SegmentStore
-from walrusmq.segments.sync.commit import settles
 
-KEY = TOPIC_ID, 0
-SEGMENT = OpenSegment(1, 1, 0, 0, (1, 2), is_synced=True)
 BATCHES = [
     encode_batch([Record(n, 1, None, b"value %d" % n)], leader_epoch=0, producer=Producer(7, 0, n)) for n in range(3)
 ]
-
-
-class Follower:
-    """Node 2, through restarts."""
-
-    def __init__(self, folder: Path, seed: int = 0, segment: OpenSegment = SEGMENT) -> None:
-        self.folder, self.disk, self.segment = folder, CrashDisk(folder, seed), segment
-        self.config = LogConfig() if segment.is_synced else LogConfig(durability=Durability.NEVER)
-        self.losses: list[int] = []
-        """The log's size whenever a loss was reported."""
-        self.store = self._started()
-
-    def _started(self) -> SegmentStore:
-        async def report_loss(only: object) -> bool:
-            self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
-            return only is None
-
-        store = a_store(self.folder, self.disk, callbacks=NodeCallbacks(report_loss=report_loss))
-        store.node_id = 2
-        return store
-
-    @property
-    def path(self) -> Path:
-        return self.folder / "topics" / f"{TOPIC_ID.hex()}-0" / f"{self.segment.id:010}.log"
-
-    def follow(self) -> FollowerLog:
-        return self.store.follow("t", KEY, self.segment, self.config)
-
-    async def crash(self, *, loses_power: bool = False, meanwhile: Callable[[], object] = lambda: None) -> None:
-        self.disk.power_off()
-        await self.store.stop()
-        self.disk.power_on() if loses_power else self.disk.restart_process()
-        meanwhile()
-        self.store = self._started()
-
-    async def recovered(self) -> FollowerLog:
-        return await self.store.recover_replica("t", KEY, [], self.segment, self.config)
-
-
-async def take(replica: FollowerLog, *batches: bytes) -> KafkaError | None:
-    for batch in batches:
-        replica.append(replica.received_position, batch)
-    if replica.failure is not None or replica.is_stored:
-        return replica.failure
-    stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
-    replica.when_stored(settles(stored))
-    return await stored
 
 
 @pytest.mark.parametrize("seed", range(6))
