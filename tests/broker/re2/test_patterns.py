@@ -3,7 +3,7 @@ import re
 
 import pytest
 
-from walrusmq.broker.re2.patterns import MAX_PATTERN_LENGTH, InvalidPattern, compile_pattern
+from walrusmq.broker.re2.patterns import MAX_PATTERN_LENGTH, MAX_STATES, InvalidPattern, compile_pattern
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
 
@@ -29,6 +29,14 @@ def matching(text, names):
         ("a.b", ["a-b"], ["a\nb"]),
         ("(?sm)a$.^b", ["a\nb"], ["a-b"]),
         ("(?P<one>a)(?<two>b)*?()|", ["abb", ""], ["b"]),
+        (r"\p{Any}\p{Common}\p{Han}\P{^Greek}", ["\n-海λ"], ["aa海λ", "a-aλ", "a-海a"]),
+        (r"\t\0\12\1011\x{10FFFF}\é", ["\t\0\nA1\U0010ffffé"], []),
+        (r"(?i)\p{Lu}[[:^upper:]]ß", ["a-ß"], ["aaß", "a-S"]),
+        (r"[a-ce-fb-b\x41-\x42x-x]+", ["abcefABx"], ["d", "C", "g"]),
+        ("[[:a]\\Qb", ["[b", ":b"], ["]b"]),
+        ("(?m)^a$|b$.", ["a"], ["b-"]),
+        ("(?s)a$.|b.^c", [], ["a\n", "b\nc"]),
+        ("a{1000}b{٣}", ["a" * 1000 + "b{٣}"], ["a" * 999 + "b{٣}"]),
     ],
 )
 def test_a_pattern_matches_whole_names(text, matched, others):
@@ -38,13 +46,27 @@ def test_a_pattern_matches_whole_names(text, matched, others):
 INVALID = r"""
     (a)\1 (?=a)a (?!a)b (?<=a)b (?<!a)b a*+ a** a{2}{3} (?>a) a{1001} a{2,1} *a (*) a|+ ( ) [] [a [z-a] [a-\d]
     [[:nope:]] \p{Nope} \p{L a\Z \u0041 \e \8 \xg1 \x{110000} \x{} (?x)a (?#c)a (?i-)a (?i (?P<n>a)(?P<n>b) (?P=n)
-    (?P<>a) (a{1000}){11} ((a{1000}){1000}){1000}
+    (?P<>a) (?P<a-b>a) (?i-s-m)a (a{1000}){11} (a{0,1000}){6} ((a{1000}){1000}){1000} (a{1000}){10}b
 """
 
 
 @pytest.mark.parametrize("text", [*INVALID.split(), "a\\", "()" * MAX_PATTERN_LENGTH], ids=lambda text: text[:30])
 def test_what_re2_refuses_and_what_is_too_large_is_invalid(text):
     with pytest.raises(InvalidPattern):
+        run_to_end(compile_pattern(text))
+
+
+def test_a_pattern_may_be_as_long_and_as_large_as_the_limits_say():
+    for text in ("a" * MAX_PATTERN_LENGTH, "(a{1000}){10}"):
+        assert matching(text, ["a" * MAX_STATES, "a"]) == ["a" * MAX_STATES]
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [("ab(?=c)", "RE2 has no lookahead or lookbehind, at character 3"), (r"a\p{L", "a } is missing, at character 4")],
+)
+def test_a_refusal_says_why_and_where(text, reason):
+    with pytest.raises(InvalidPattern, match=f"^{reason}$"):
         run_to_end(compile_pattern(text))
 
 
