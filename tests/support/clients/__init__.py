@@ -5,5 +5,5 @@ and `topics` has topics that roll often. Traffic that runs beside a test: `stead
 `services`, `queue_workers` and `metadata_callers`. `compacted` is a model of what a compacted topic must keep. For our
 own client: `client_calls`, `loop_programs` and `lost_commits`. For schemas: `schema_registry`, `registry_asker` and
 `schema_samples`. `application` runs while a cluster is secured. `offline` runs a consumer without a broker, in virtual
-time.
+time, and `simulated_kit` does that for the test kit's checks for lost records.
 """
