@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 
 from support.waiting import until
@@ -44,3 +45,29 @@ def test_each_lasting_problem_is_logged_once_in_its_own_interval():
     logged = [(now_s, key) for now_s, key in events if repeats.admit(now_s, key)]
 
     assert logged == [(0, "disk"), (30, "store"), (60, "disk"), (90, "store")]
+
+
+async def test_each_summary_comes_at_the_end_of_its_period_and_has_only_its_own_lines(virtual_time, caplog) -> None:
+    caplog.set_level(logging.INFO, "storm")
+    budget = LogBudget.summed(logging.getLogger("storm"), "events", lines=2, per_source=1)
+    for sources, summary in [
+        ("aab", "1 more events in the last 10 s: a (1)"),
+        ("abcdefghh", "h (2); c (1); d (1); e (1); f (1); others (1)"),
+    ]:
+        caplog.clear()
+        assert budget.admits(sources[0])
+        await asyncio.sleep(4)
+        assert [source for source in sources[1:] if budget.admits(source)] == ["b"]
+
+        await asyncio.sleep(5.9)
+        assert caplog.messages == []
+        await asyncio.sleep(0.2)
+        assert [message[-len(summary) :] for message in caplog.messages] == [summary]
+
+
+def test_what_clients_choose_takes_bounded_room() -> None:
+    assert [log_budget.shortened("x" * length) for length in (255, 256)] == ["x" * 255, "x" * 254 + "…"]
+
+    repeats = LogInterval(60)
+    assert all(repeats.admit(0, key) for key in range(log_budget.MAX_SOURCES))
+    assert [repeats.admit(0, key) for key in (0, "one more", 0)] == [False, True, True]

@@ -7,11 +7,13 @@ import resource
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import pytest
 
 from walrusmq.runtime.limits import process
 from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 
 
 def output_of(code: str) -> str:
@@ -146,3 +148,40 @@ system.return_freed_memory()
 print(before - resident_kb())
 """
     assert int(output_of(code)) > 20_000
+
+
+@pytest.mark.parametrize(
+    ("limit", "segments", "connections"),
+    [(None, 16_384, None), (20, 16, 16), (256, 128, 64), (1024, 512, 320), (100_000, 16_384, 83_424)],
+)
+def test_the_file_limit_is_divided_between_segments_and_clients(monkeypatch, limit, segments, connections) -> None:
+    monkeypatch.setattr(system, "file_limit", lambda: limit)
+    assert (process.share_of_segments(), process.room_for_connections(segments)) == (segments, connections)
+
+    for peak_bytes, expected in [(5, (5, limit or -1)), (None, None)]:
+        monkeypatch.setattr(system, "peak_memory_bytes", lambda peak_bytes=peak_bytes: peak_bytes)
+        assert process.peak_bytes_and_max_files() == expected
+
+
+@pytest.mark.parametrize("start", [1000, 3_000_000])
+def test_the_whole_heap_is_scanned_once_it_has_stayed_much_larger_for_ten_minutes(monkeypatch, start) -> None:
+    def collect(at_s, count, phase="stop", generation=2):
+        monkeypatch.setattr(clocks, "steady_s", lambda: at_s)
+        blocks.return_value = count
+        collector.reset_mock()
+        callback(phase, {"generation": generation})
+        return " ".join(name for name, *_ in collector.mock_calls)
+
+    collector, blocks = Mock(callbacks=[]), Mock(return_value=start)
+    monkeypatch.setattr(process, "gc", collector)
+    monkeypatch.setattr(process, "sys", Mock(getallocatedblocks=blocks))
+    process.collect_garbage_quickly()
+    assert collector.mock_calls == [call.freeze(), call.set_threshold(*process.GARBAGE_THRESHOLDS), call.enable()]
+
+    (callback,) = collector.callbacks
+    large = start + max(start, process.FULL_SCAN_GROWTH) + 1
+    assert [collect(0, large, phase="start"), collect(0, large, generation=1)] == ["", ""]
+
+    steps = [(0, large), (500, large - 1), (700, large), (1299, large), (1300, large), (1301, large), (9999, large)]
+    steps += [(10_000, 3 * large), (10_600, 3 * large)]
+    assert [at_s for at_s, count in steps if collect(at_s, count) != "freeze"] == [1300, 10_600]

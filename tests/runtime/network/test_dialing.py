@@ -68,3 +68,33 @@ def test_a_port_counts_as_closed_only_if_each_routable_address_refuses():
 
     assert most_telling([no_ipv6, refused]) is refused
     assert most_telling([refused, host_is_down]) is host_is_down
+
+
+@pytest.mark.parametrize(
+    ("plans", "begun_s", "end"),
+    [
+        ([(0.2, True), (0, True)], [0], (0.2, "0")),
+        ([(0.3, True), (9, True), (9, False)], [0, 0.25, 0.25], (0.3, "0")),
+        ([(9, True), (1, False), (2, True)], [0, 0.25, 0.25], (2.25, "2")),
+        ([(0.1, False), (0, True)], [0, 0.1], (0.1, "1")),
+        ([(2, False), (1, False)], [0, 0.25], (2, "0 1")),
+        ([(1, False)], [0], (1, "0")),
+    ],
+)
+async def test_the_first_address_gets_a_head_start_and_the_losers_end(virtual_time, plans, begun_s, end):
+    async def connect(number):
+        times_s.append(virtual_time.elapsed_s)
+        delay_s, succeeds = plans[number]
+        await asyncio.sleep(delay_s)
+        if not succeeds:
+            raise OSError(number)
+        return number
+
+    times_s = []
+    tasks = asyncio.all_tasks()
+    work = first_to_connect(range(len(plans)), connect, lambda errors: OSError(" ".join(map(str, errors))))
+    (outcome,) = await asyncio.gather(work, return_exceptions=True)
+    assert (times_s, (virtual_time.elapsed_s, str(outcome))) == (begun_s, end)
+
+    await asyncio.sleep(0.01)
+    assert asyncio.all_tasks() == tasks

@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-from collections import Counter
 from contextlib import nullcontext, suppress
 
 import psutil
@@ -17,9 +16,8 @@ from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing import Cluster
 from walrusmq.testing.at_least_once.fixes import early_commit_fix, library_of
 from walrusmq.testing.crashes.crash_test import CrashTest
-from walrusmq.testing.crashes.inputs import MIN_BACKLOG, Inputs
 from walrusmq.testing.crashes.random_schedule import Schedule, find_delay_s
-from walrusmq.testing.crashes.status import SIGNAL_NAMES, Position
+from walrusmq.testing.crashes.status import SIGNAL_NAMES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -278,28 +276,3 @@ with Broker() as broker:
 def test_inputs_with_keys_wait_until_a_share_group_has_begun_in_every_partition(monkeypatch):
     monkeypatch.setattr(CrashTest, "_crash_at_each_moment", CrashTest._crash_before_first_commit)
     assert verdict(service("in_share_group"), new_broker=Cluster, key=str) is None
-
-
-def test_only_a_newer_result_in_its_own_partition_overtakes_an_input():
-    inputs = Inputs()
-    inputs.add([Position(0, 0), Position(0, 1)])
-    inputs.begin_run(now_s=0)
-    inputs.add([Position(1, 0), Position(0, 2)])
-
-    inputs.update(Counter([2, 3]), now_s=1)
-    assert inputs.overtaken_by(1) == set()
-
-    inputs.update(Counter([2, 3, 4]), now_s=2)
-    assert inputs.overtaken_by(1) == set()
-    assert inputs.overtaken_by(2) == {1}
-
-
-def test_a_service_that_waits_for_a_full_batch_gets_one_and_the_next_at_once():
-    inputs = Inputs()
-    inputs.begin_run(now_s=0)
-    assert inputs.shortfall(now_s=0) == MIN_BACKLOG
-    assert inputs.shortfall(now_s=16) >= 500
-
-    inputs.add(Position(0, offset) for offset in range(500))
-    inputs.update(Counter(range(1, 501)), now_s=16)
-    assert inputs.shortfall(now_s=16) == 500

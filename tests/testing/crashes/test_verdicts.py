@@ -10,8 +10,10 @@ from dataclasses import dataclass
 import pytest
 from support.clients.simulated_kit import Client, Process, simulated_broker
 
+from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.runtime.system.process_tree import STOP_SIGNALS
 from walrusmq.testing.crashes.progress import PASSES
+from walrusmq.testing.crashes.status import Command, Moment
 
 pytestmark = pytest.mark.posix("the kills include SIGTERM")
 
@@ -32,7 +34,7 @@ class Service:
     outputs: tuple = ("out",)
     group: str | None = "g"
     commits: str = "late"
-    """Before the work (early), after it (late), in a transaction, with each result (own), or never."""
+    """Before the work (early), after it (late), at times (timer), in a transaction, with each result (own), never."""
     reset: str = "earliest"
     is_sharing: bool = False
     is_transactional: bool = False
@@ -76,6 +78,8 @@ class Service:
                 break
             await self.store(consumer, record)
 
+        if self.commits == "timer" and (records[-1].offset + 1) % 12 < len(records):
+            await consumer.commit()
         if self.commits in ("late", "transaction"):
             await consumer.commit(in_transaction=self.commits == "transaction")
         if self.is_transactional:
@@ -134,11 +138,19 @@ def field(name, verdict):
     return re.search(rf"^  {name}: +(.*)", verdict, re.MULTILINE)[1]
 
 
+class RareOutput(Service):
+    async def store(self, consumer, record):
+        if not self.table:
+            await consumer.produce("greetings", b"")
+        await super().store(consumer, record)
+
+
 STALLED_STOPS = "SIGTERM:stall Ctrl-C:stall"
 RANDOM_STOPS = "SIGTERM:random Ctrl-C:random"
 COMMITS = "commit commit commit commit"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("service", "options", "kills"),
     [
@@ -154,6 +166,18 @@ COMMITS = "commit commit commit commit"
             {},
             f"first commit stall {STALLED_STOPS} {COMMITS} produce produce produce random",
             id="to many topics",
+        ),
+        pytest.param(
+            Service(outputs=("out",), work_s=1 / 8, commits="timer"),
+            {},
+            f"first commit stall {STALLED_STOPS} commit commit produce random",
+            id="with a commit timer",
+        ),
+        pytest.param(
+            RareOutput(outputs=()),
+            {},
+            f"first commit stall {RANDOM_STOPS} {COMMITS} random random",
+            id="rarely to a topic",
         ),
         pytest.param(Service(outputs=()), {}, f"first commit {RANDOM_STOPS} {COMMITS} random", id="to a table"),
         pytest.param(
@@ -258,6 +282,12 @@ class SavingEarly(Service):
             "was committed, but the service stopped before its result was stored",
             "don't commit unfinished records while shutting down",
         ),
+        (
+            Service(outputs=(), on_signal="commit", is_sharing=True),
+            "first commit SIGTERM:random",
+            "was committed, but the service stopped",
+            "don't commit unfinished records",
+        ),
         (Service(reset="latest"), "first", "wasn't committed, but the service started again at", "auto.offset.reset"),
         (
             Deduplicating(),
@@ -342,6 +372,7 @@ class Mute(Service):
     [
         (Idle(), {}, "the service didn't read 'in' within 4 s", 4),
         (Service(), {"group": "other"}, "the service reads as the group 'g', not 'other'", 4),
+        (Service(), {"group": "other", "timeout": 45}, "the service reads as the group 'g', not 'other'", 15),
         (Exiting(), {}, r"the service has exited with status 3 \(the last kill was number 2, at a commit\)", 0),
         (
             Service(),
@@ -408,6 +439,7 @@ def test_late_results_are_logged_once_and_get_one_grace_period(broker, crash, ca
     assert line.partition("Waiting for up to 5 s")[2].startswith(". No kill has caused this") == is_filtered
 
 
+@pytest.mark.medium
 def test_stalls_and_stops_last_as_long_as_the_test_has_asked(broker, crash, caplog):
     @contextmanager
     def stall():
@@ -441,6 +473,7 @@ class Partial(Service):
         await consumer.join(is_sharing=self.is_sharing, partitions=list(consumer.broker.logs)[:1])
 
 
+@pytest.mark.medium
 def test_a_pass_warns_of_all_that_it_has_not_covered(broker, crash, monkeypatch):
     def refuse(process, signal):
         raise OSError("no console")
@@ -593,3 +626,118 @@ def test_a_wrong_argument_is_named(broker, options, message):
     arguments = {"command": ["service"], "group": "g", "topic": "in", "record": str, "results": list} | options
     with pytest.raises((TypeError, ValueError), match=message):
         broker.kit.assert_survives_crashes(**arguments)
+
+
+@pytest.fixture
+def supervisor(broker):
+    """It has started a service, which does nothing by itself."""
+    broker.service = lambda _: asyncio.sleep(99)
+    supervisor = broker.supervisor(Command(["service"], "", {}), group="g", topic="in")
+    supervisor.open()
+    supervisor.start()
+    yield supervisor
+
+    supervisor.close()
+    with pytest.raises(RuntimeError, match="was cancelled"):
+        supervisor.start()
+
+
+def test_after_a_kill_only_what_the_service_may_have_left_in_its_sockets_is_dropped(broker, supervisor):
+    client = broker.processes[0].connect()
+    requests = [
+        ("Produce", {}),
+        ("EndTxn", {}),
+        ("Heartbeat", {"group_id": "g"}),
+        ("Heartbeat", {"group_id": "h"}),
+        ("Fetch", {}),
+    ]
+    assert [client.begin(api, **fields) for api, fields in requests] == [None] * 5
+
+    supervisor.kill()
+    supervisor.start()
+    assert [client.begin(api, **fields) for api, fields in requests] == [CLOSE_CONNECTION] * 3 + [None] * 2
+    assert Client(broker).begin("Produce") is None
+
+
+@pytest.mark.parametrize(
+    ("moment", "killed_at", "stored", "offsets"),
+    [
+        (Moment.BEFORE_COMMIT, "commit", ["a", "b"], {}),
+        (Moment.AT_COMMIT, "commit", ["a", "b"], {0: 1}),
+        (Moment.AT_PRODUCE, "b", ["a"], {0: 0}),
+    ],
+)
+def test_a_kill_comes_at_its_request_of_which_only_a_commit_counts(
+    broker, supervisor, moment, killed_at, stored, offsets
+):
+    async def work():
+        await client.join()
+        await client.commit()
+        await client.poll()
+        for step in ("a", "b", "commit"):
+            assert not supervisor.status().is_killed
+            with suppress(ConnectionError):
+                await (client.commit() if step == "commit" else client.produce(step, b""))
+            if step == killed_at:
+                return
+
+    client = broker.processes[0].connect()
+    supervisor.send([{"value": b"1", "key": None, "headers": None, "partition": 0}])
+    supervisor.kill_at(moment, "b")
+    broker.loop.run_until_complete(work())
+
+    status = supervisor.status()
+    assert (status.is_killed, [topic for topic in "ab" if broker.records(topic)]) == (True, stored)
+    assert supervisor.committed_offsets() == (offsets or {0: 0})
+    assert status.behaviour.commit_offsets == {partition: offset for partition, offset in offsets.items() if offset}
+
+
+def test_a_stall_holds_only_output_and_its_end_takes_the_kill_back(broker, supervisor):
+    client = broker.processes[0].connect()
+    supervisor.stall(None, 9)
+    supervisor.kill_at(Moment.AT_PRODUCE, "out")
+    for topic in ("in", "__consumer_offsets"):
+        broker.loop.run_until_complete(client.produce(topic, b""))
+    assert not supervisor.status().is_output_held
+
+    broker.spawn(client.produce("out", b""))
+    broker.sleep(1)
+    assert (supervisor.status().is_output_held, broker.records("out")) == (True, [])
+
+    supervisor.end_stall()
+    broker.sleep(0.1)
+    status = supervisor.status()
+    assert (status.is_killed, status.behaviour.output_topics, len(broker.records("out"))) == (False, {"out"}, 1)
+
+
+@pytest.mark.parametrize(("event", "is_own"), [(None, False), ("signal", True), ("exit", True), ("kill", True)])
+def test_a_group_is_the_services_if_its_connection_closes_as_the_service_ends(broker, supervisor, event, is_own):
+    client = Client(broker, group="other")
+    broker.loop.run_until_complete(client.join())
+    if event == "signal":
+        supervisor.send_signal(STOP_SIGNALS[0])
+    elif event == "exit":
+        broker.processes[0].status = 0
+    elif event == "kill":
+        supervisor.kill_at(Moment.AT_PRODUCE, "out")
+        client.begin("Produce", **client.records_for(["out"], b""))
+
+    client.connection.is_closing = True
+    supervisor.status()
+    supervisor.kill()
+    assert (broker.groups["other"].members == ()) == is_own
+
+
+def test_a_shell_has_ended_only_when_its_program_has_left_its_group(broker, supervisor):
+    clients = [Client(broker, group=group) for group in ("other", "g")]
+    for client in clients:
+        broker.loop.run_until_complete(client.join())
+
+    broker.processes[0].status = 0
+    assert not supervisor.status().has_ended
+    clients[1].connection.is_closing = True
+    assert supervisor.status().has_ended
+
+    began_s = broker.time.elapsed_s
+    supervisor.kill()
+    assert broker.time.elapsed_s - began_s == pytest.approx(1, abs=0.01)
