@@ -127,6 +127,7 @@ class Bench(logging.Handler):
         self.refusals: list[Exception] = []
         """What the next proposals raise."""
         self.commit_s = 0.0
+        self.timers: list[asyncio.TimerHandle] = []
         self._diary: list[str] = []
         self._began_s = 0.0
 
@@ -192,7 +193,8 @@ class Bench(logging.Handler):
         return self.diary()
 
     def at(self, seconds: float, action: Any, *arguments: Any) -> None:
-        asyncio.get_running_loop().call_later(seconds, action, *arguments)
+        """Do something later, unless the test is over by then."""
+        self.timers.append(asyncio.get_running_loop().call_later(seconds, action, *arguments))
 
     async def propose(self, command: Any) -> Any:
         self.proposed.append(command)
@@ -264,4 +266,7 @@ def bench(virtual_time: VirtualTime, tmp_path: Path, caplog: pytest.LogCaptureFi
     bench = Bench(virtual_time, tmp_path)
     logging.getLogger("walrusmq").addHandler(bench)
     yield bench
+
+    for timer in bench.timers:
+        timer.cancel()
     logging.getLogger("walrusmq").removeHandler(bench)

@@ -87,6 +87,7 @@ class Reporters:
         if isinstance(request, DescribeActivityRequest):
             return self.reports[node_id]
 
+        assert len(request.topic_ids) == len(request.indexes) == len(request.offsets)
         return DescribeRecordTimesResponse(
             timestamps=[self.times_ms.get((node_id, offset), UNKNOWN_TIME) for offset in request.offsets],
             record_offsets=[offset + node_id for offset in request.offsets],
