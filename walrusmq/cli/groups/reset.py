@@ -142,7 +142,7 @@ async def reset(
 
         _show(name, before, after, dry_run=dry_run, as_json=as_json)
         _warn_of_new_names(name, group, before, after)
-        _warn_of_skips(name, before, after)
+        _warn_of_skips(name, before, after, is_shared=is_shared)
         if is_live and members:
             warn_of_missing_offsets({where for member in members for where in member.partitions} - {*before, *after})
             await warn_of_libraries(admin, members)
@@ -220,12 +220,12 @@ def _warn_of_new_names(name: str, group: GroupDescription | None, before: Before
         tell(f"Group {name} had no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
 
 
-def _warn_of_skips(name: str, before: Before, after: After) -> None:
+def _warn_of_skips(name: str, before: Before, after: After, *, is_shared: bool) -> None:
     skipped = {where: new - old for where, new in after.items() if (old := before.get(where)) is not None and old < new}
     if skipped:
         records = counted(sum(skipped.values()), "unread record")
-        advice = f"{wording.command('groups skip', name)} skips one bad record, and keeps it"
-        tell(f"This skips up to {records}, in {listed(skipped)}. {advice}.", err=True)
+        advice = "" if is_shared else f" {wording.command('groups skip', name)} skips one bad record, and keeps it."
+        tell(f"This skips up to {records}, in {listed(skipped)}.{advice}", err=True)
 
 
 async def _reset_empty(admin: Admin, name: str, offsets: Mapping[TopicPartition, int]) -> None:

@@ -293,7 +293,10 @@ def report(error: click.ClickException) -> None:
     if isinstance(error, click.UsageError):
         advice = "" if message.endswith("?") else f" (see `{path} --help`)"
         message = " ".join(message.split())  # click puts choices on lines of their own
-        message = f"{message[:1].lower()}{message[1:].rstrip('.')}{advice}"
+        first_word = message.partition(" ")[0]
+        if first_word.isalpha() and first_word.istitle():  # click's sentences. Ours may begin with the user's own text
+            message = message[0].lower() + message[1:]
+        message = f"{message.rstrip('.')}{advice}"
 
     message = aim(message, error.reach if isinstance(error, Failed) else options_to_reach(context))
     click.echo(f"{click.style(f'{path}:', fg='red', bold=True)} {printable(message)}", err=True, color=colors_wanted())

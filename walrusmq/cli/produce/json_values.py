@@ -163,6 +163,8 @@ class JsonSplitter:
                     self._place = _Place.AFTER_ARRAY
                 case _Place.AFTER_ITEM, ",":
                     self._place = _Place.NEXT_ITEM
+                case _Place.NEXT_ITEM, "]":
+                    raise UnreadableText(f"line {self.line} isn't valid JSON (a comma after the last item)")
                 case _Place.AFTER_ITEM, _:
                     raise UnreadableText(f"line {self.line} isn't valid JSON (a comma is missing between items)")
                 case _Place.AFTER_ARRAY, _:
