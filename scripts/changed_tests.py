@@ -59,7 +59,7 @@ def changed_files(since: str | None) -> list[Path]:
 
 
 def tests_in(folder: Path) -> set[Path]:
-    return set(folder.glob("test_*.py"))
+    return {*folder.glob("test_*.py"), *folder.glob("test_*.story")}
 
 
 def tests_matching(pattern: str, folder: Path) -> set[Path]:
@@ -88,7 +88,7 @@ def tests_of_source(path: Path) -> set[Path]:
 
 def tests_of_test_code(path: Path) -> set[Path]:
     """A test file itself, the tests that import shared code, or else those beside the file."""
-    if path.match("test_*.py"):
+    if path.match("test_*.py") or path.match("test_*.story"):
         return {path} if path.exists() else set()
 
     module = path.relative_to(TESTS).with_suffix("").parts

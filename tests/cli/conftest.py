@@ -1,10 +1,11 @@
-"""One broker for all tests of a file."""
+"""One broker for all tests of a file, and the stories."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 import pytest
+from support.stories.files import pytest_collect_file  # noqa: F401 (a hook)
 
 from walrusmq.testing import Broker
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,8 @@ from interop.compat.programs import Client, NotHere, Workshop
 from support.external.apache_kafka import running_kafka
 from support.external.kafka_tools import Done, kafka_tools
 from support.external.tool_session import Run, play, run_ours, run_with
+from support.stories.screen import OUTPUT
+from support.stories.stage import Stage
 
 from walrusmq.testing import Broker
 
@@ -55,6 +58,27 @@ def play_with_kafka(run: Run, folder: Path) -> str:
     folder.mkdir()
     with running_kafka(folder, KAFKA_WITH_ACLS) as address:
         return play(SESSION.read_text("utf-8"), run_and_settle, address, folder)
+
+
+@pytest.mark.medium
+@pytest.mark.linux("a stage polls pipes, and sets the time zone")
+def test_our_tools_print_the_same_in_virtual_time(tmp_path: Path) -> None:
+    def run(words: list[str], reads: str) -> Done:
+        stage.begin_step()
+        status = stage.command(words, reads.encode())
+        output = b"".join(data for mark, data in stage.screen.pieces if mark == OUTPUT)
+        return Done(status, output.decode(errors="replace"))
+
+    def start_member(members: ExitStack, _: str, group: str, topic: str, protocol: str) -> None:
+        member = stage.run(stage.member(group, topic, group_protocol=protocol, client_id="member"))
+        members.callback(lambda: stage.run(member.close()))
+
+    settings = {"authorizer": "standard", "super_users": "User:ANONYMOUS", "allow_fewer_replicas": True}
+    session = SESSION.read_text("utf-8")
+    with ExitStack() as stack:
+        stage = Stage(tmp_path, stack)
+        stage.run(stage.start(group_initial_rebalance_delay_ms=0, **settings))
+        assert play(session, run, stage.address, tmp_path, start_member) == session
 
 
 @pytest.mark.slow

@@ -53,8 +53,9 @@ def run_with(tools: KafkaTools) -> Run:
     return lambda words, reads: tools.run_exactly(CLASSES[words[0].removesuffix(".sh")], *words[1:], reads=reads)
 
 
-def play(session: str, run: Run, address: str, folder: Path) -> str:
+def play(session: str, run: Run, address: str, folder: Path, start_member: Callable[..., None] | None = None) -> str:
     """Return the session with the output of this run. ``localhost:9092`` stands for the broker's address."""
+    start_member = start_member or _start_member
     steps = re.split(r"(?m)^(?=[$>+#-])", re.sub(r"(?m)^(\|.*|exit \d+)\n", "", session))
     played = []
     with contextlib.ExitStack() as members:
@@ -67,7 +68,7 @@ def play(session: str, run: Run, address: str, folder: Path) -> str:
                 name, _, content = text[2:].partition(": ")
                 (folder / name).write_text(content.replace("\\n", "\n"))
             elif text.startswith("+"):
-                _start_member(members, address, *text.split()[1:])
+                start_member(members, address, *text.split()[1:])
             elif text.startswith("-"):
                 members.close()
             played.append(step[len(text) + 1 :])
