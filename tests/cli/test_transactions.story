@@ -1,5 +1,5 @@
 # `walrusmq transactions`.
->>> start(); mask(r'(?<="started_ms": \d{10})\d{3}')
+>>> start()
 
 ## Transactions are listed with the oldest first
 $ transactions list
@@ -13,13 +13,13 @@ $ transactions list
 $ transactions list
 | TRANSACTIONAL ID  STATE    OPEN FOR  TIMEOUT  TOPICS
 | old               Ongoing  2 s       900 s    audit, sales
-| new               Ongoing  0 s       900 s    sales
 | also              Ongoing  0 s       900 s    sales
+| new               Ongoing  0 s       900 s    sales
 $ transactions list --all
 | TRANSACTIONAL ID  STATE           OPEN FOR  TIMEOUT  TOPICS
 | old               Ongoing         2 s       900 s    audit, sales
-| new               Ongoing         0 s       900 s    sales
 | also              Ongoing         0 s       900 s    sales
+| new               Ongoing         0 s       900 s    sales
 | ended             CompleteCommit  -         900 s
 >>> refuse("DescribeTransactions", "TRANSACTIONAL_ID_NOT_FOUND", {"transactional_id": "new"})
 >>> alter("DescribeTransactions", {"transactional_id": "also"}, transaction_state="CompleteAbort")
@@ -61,12 +61,12 @@ $ transactions describe old
 % transactions abort a
 < n
 ! Cluster: 127.0.0.1:19091
-! Abort the transaction of a, and fence its producer? [y/N]: (no newline)
+! Abort the transaction of a, and fence its producer? [y/N]: n
 = exit 130
 % transactions abort a
 < y
 ! Cluster: 127.0.0.1:19091
-! Abort the transaction of a, and fence its producer? [y/N]: (no newline)
+! Abort the transaction of a, and fence its producer? [y/N]: y
 | aborted a
 $ transactions abort a
 ! walrusmq transactions abort: a has no transaction to abort: its state is Empty

@@ -129,7 +129,7 @@ $ groups describe billing
 ! TIME                 CLIENT ID  HOST       MEMBERS  WHAT HAPPENED
 ! 2026-01-31 12:00:00  app        127.0.0.1  1        joined
 $ groups describe billing --json
-| (indented) {"group": "billing", "state": "Stable", "protocol": "classic", "coordinator": 1, "members": 1, "idle_members": [], "lag": 2, "lag_seconds": 90, "unknown_partitions": 1, "dropped_topics": ["old"], "heading": null, "trends": [], "partitions": [{"topic": "old", "partition": 0, "committed": 1, "end": 2, "lag": 1, "lag_seconds": 0, "member": null, "host": null, "stuck": false}, {"topic": "orders", "partition": 0, "committed": 1, "end": 3, "lag": 2, "lag_seconds": 90, "member": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "host": "/127.0.0.1", "stuck": false}, {"topic": "orders", "partition": 1, "committed": null, "end": 1, "lag": null, "lag_seconds": null, "member": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "host": "/127.0.0.1", "stuck": false}], "rebalances": [{"time_ms": 1769860800008, "reason": "joined", "member_id": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "app", "host": "127.0.0.1", "members": 1}]}
+| (indented) {"group": "billing", "state": "Stable", "protocol": "classic", "coordinator": 1, "members": 1, "idle_members": [], "lag": 2, "lag_seconds": 90, "unknown_partitions": 1, "dropped_topics": ["old"], "heading": null, "trends": [], "partitions": [{"topic": "old", "partition": 0, "committed": 1, "end": 2, "lag": 1, "lag_seconds": 0, "member": null, "host": null, "stuck": false}, {"topic": "orders", "partition": 0, "committed": 1, "end": 3, "lag": 2, "lag_seconds": 90, "member": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "host": "/127.0.0.1", "stuck": false}, {"topic": "orders", "partition": 1, "committed": null, "end": 1, "lag": null, "lag_seconds": null, "member": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "host": "/127.0.0.1", "stuck": false}], "rebalances": [{"time_ms": 1769860800xxx, "reason": "joined", "member_id": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "app", "host": "127.0.0.1", "members": 1}]}
 $ groups list
 | GROUP    STATE   LAG  TOPICS       BEHIND
 | billing  Stable  2    old, orders  1m30s
@@ -188,7 +188,7 @@ $ groups describe billing
 ! 2026-01-31 12:00:00  app        127.0.0.1  1        joined
 >>> refuse("DescribeGroups", "GROUP_ID_NOT_FOUND"); refuse("ConsumerGroupDescribe", "GROUP_ID_NOT_FOUND")
 $ groups describe billing --json
-| (indented) {"group": "billing", "state": "Stable", "protocol": null, "coordinator": null, "members": null, "idle_members": [], "lag": 1, "lag_seconds": 0, "unknown_partitions": 0, "dropped_topics": [], "heading": null, "trends": [], "partitions": [{"topic": "old", "partition": 0, "committed": 1, "end": 2, "lag": 1, "lag_seconds": 0, "member": null, "host": null, "stuck": false}, {"topic": "orders", "partition": 0, "committed": 3, "end": 3, "lag": 0, "lag_seconds": 0, "member": null, "host": null, "stuck": false}, {"topic": "orders", "partition": 1, "committed": 1, "end": 1, "lag": 0, "lag_seconds": 0, "member": null, "host": null, "stuck": false}], "rebalances": [{"time_ms": 1769860800008, "reason": "joined", "member_id": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "app", "host": "127.0.0.1", "members": 1}]}
+| (indented) {"group": "billing", "state": "Stable", "protocol": null, "coordinator": null, "members": null, "idle_members": [], "lag": 1, "lag_seconds": 0, "unknown_partitions": 0, "dropped_topics": [], "heading": null, "trends": [], "partitions": [{"topic": "old", "partition": 0, "committed": 1, "end": 2, "lag": 1, "lag_seconds": 0, "member": null, "host": null, "stuck": false}, {"topic": "orders", "partition": 0, "committed": 3, "end": 3, "lag": 0, "lag_seconds": 0, "member": null, "host": null, "stuck": false}, {"topic": "orders", "partition": 1, "committed": 1, "end": 1, "lag": 0, "lag_seconds": 0, "member": null, "host": null, "stuck": false}], "rebalances": [{"time_ms": 1769860800xxx, "reason": "joined", "member_id": "app-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "app", "host": "127.0.0.1", "members": 1}]}
 >>> refuse("DescribeGroups", "GROUP_AUTHORIZATION_FAILED")
 $ groups describe billing
 ! walrusmq groups describe: group billing: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
@@ -219,7 +219,7 @@ $ groups describe billing
 ! 2026-01-31 12:00:00  two        127.0.0.1  2        joined
 >>> alter("DescribeCluster", outlook=outlook)
 $ groups describe billing --json
-| (indented) {"group": "billing", "state": "Stable", "protocol": "consumer", "coordinator": 1, "members": 2, "idle_members": [{"member": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client": "two", "host": "/127.0.0.1"}], "lag": 2, "lag_seconds": 0, "unknown_partitions": 0, "dropped_topics": [], "heading": "stuck", "trends": [{"topic": "audit", "heading": "falling_behind", "records": 5, "read_per_s": 1.0, "written_per_s": 2.0, "seconds_left": null}, {"topic": "orders", "heading": "catching_up", "records": 100, "read_per_s": 20.0, "written_per_s": 10.0, "seconds_left": 10}], "partitions": [{"topic": "orders", "partition": 0, "committed": 1, "end": 3, "lag": 2, "lag_seconds": 0, "member": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "host": "/127.0.0.1", "stuck": true}], "rebalances": [{"time_ms": 1769860800001, "reason": "joined", "member_id": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "one", "host": "127.0.0.1", "members": 1}, {"time_ms": 1769860800003, "reason": "joined", "member_id": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "two", "host": "127.0.0.1", "members": 2}]}
+| (indented) {"group": "billing", "state": "Stable", "protocol": "consumer", "coordinator": 1, "members": 2, "idle_members": [{"member": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client": "two", "host": "/127.0.0.1"}], "lag": 2, "lag_seconds": 0, "unknown_partitions": 0, "dropped_topics": [], "heading": "stuck", "trends": [{"topic": "audit", "heading": "falling_behind", "records": 5, "read_per_s": 1.0, "written_per_s": 2.0, "seconds_left": null}, {"topic": "orders", "heading": "catching_up", "records": 100, "read_per_s": 20.0, "written_per_s": 10.0, "seconds_left": 10}], "partitions": [{"topic": "orders", "partition": 0, "committed": 1, "end": 3, "lag": 2, "lag_seconds": 0, "member": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "host": "/127.0.0.1", "stuck": true}], "rebalances": [{"time_ms": 1769860800xxx, "reason": "joined", "member_id": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "one", "host": "127.0.0.1", "members": 1}, {"time_ms": 1769860800xxx, "reason": "joined", "member_id": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "two", "host": "127.0.0.1", "members": 2}]}
 >>> refuse("DescribeCluster", "CLUSTER_AUTHORIZATION_FAILED"); alter("ConsumerGroupDescribe", group_state="Reconciling")
 $ groups describe billing
 ! Where the lag is heading is unknown: group billing: CLUSTER_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
@@ -309,7 +309,7 @@ $ groups describe workers
 ! TIME                 CLIENT ID  HOST       MEMBERS  WHAT HAPPENED
 ! 2026-01-31 12:00:00  worker     127.0.0.1  1        joined
 $ groups describe workers --json
-| (indented) {"group": "workers", "state": "Stable", "protocol": "share", "coordinator": 1, "members": 1, "lag": 2, "lag_seconds": 100, "in_flight": 1, "partitions": [{"topic": "jobs", "partition": 0, "start": 1, "backlog": 2, "in_flight": 1, "members": 1}, {"topic": "jobs", "partition": 1, "start": 0, "backlog": 0, "in_flight": 0, "members": 1}], "rebalances": [{"time_ms": 1769860800005, "reason": "joined", "member_id": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "worker", "host": "127.0.0.1", "members": 1}]}
+| (indented) {"group": "workers", "state": "Stable", "protocol": "share", "coordinator": 1, "members": 1, "lag": 2, "lag_seconds": 100, "in_flight": 1, "partitions": [{"topic": "jobs", "partition": 0, "start": 1, "backlog": 2, "in_flight": 1, "members": 1}, {"topic": "jobs", "partition": 1, "start": 0, "backlog": 0, "in_flight": 0, "members": 1}], "rebalances": [{"time_ms": 1769860800xxx, "reason": "joined", "member_id": "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx", "client_id": "worker", "host": "127.0.0.1", "members": 1}]}
 >>> alter("DescribeShareGroupOffsets", topics=[])
 $ groups describe workers
 | workers: Stable, 1 member, backlog unknown
@@ -345,7 +345,7 @@ $ groups delete one
 % groups delete one two one
 < y
 ! Cluster: 127.0.0.1:19091
-! Delete one, two? [y/N]: (no newline)
+! Delete one, two? [y/N]: y
 | deleted one
 | deleted two
 $ groups delete workers -y --json

@@ -165,6 +165,7 @@ $ node set slow.request.ms
 $ node set slow.request.ms 1 --reset
 ! walrusmq node set: give either a value or --reset (see `walrusmq node set --help`)
 = exit 2
+>>> alias("no such option: --rest", "no such option '--rest'")  # as older versions of click write it
 $ node set slow.request.ms --rest
 ! walrusmq node set: no such option '--rest' (see `walrusmq node set --help`)
 = exit 2

@@ -53,11 +53,11 @@ $ schemas delete orders-value --version 1
 = exit 1
 % schemas delete orders-value --version 1
 < y
-! Delete version 1 of orders-value? [y/N]: (no newline)
+! Delete version 1 of orders-value? [y/N]: y
 | deleted 1 version of orders-value
 % schemas delete orders-value --permanent
 < n
-! Delete all versions of orders-value for good? [y/N]: (no newline)
+! Delete all versions of orders-value for good? [y/N]: n
 = exit 130
 $ schemas delete orders-value -y --json
 | {"subject": "orders-value", "versions": [2]}

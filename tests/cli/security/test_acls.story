@@ -100,7 +100,7 @@ $ acls remove --principal shop --prefixed -y
 | User:*     deny        delete     cluster   kafka-cluster  literal   *   |
 | User:*     deny        alter      cluster   kafka-cluster  literal   *   |
 ! Cluster: 127.0.0.1:19091
-! Remove 4 rules? [y/N]: (no newline)
+! Remove 4 rules? [y/N]: y
 | Removed 4 rules:
 | PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME           PATTERN   HOST
 | User:*     deny        delete     topic     a              prefixed  *   |

@@ -64,7 +64,7 @@ $ users delete ada
 % users delete ada
 < y
 ! Cluster: 127.0.0.1:19091
-! Delete the user ada, and close its connections? [y/N]: (no newline)
+! Delete the user ada, and close its connections? [y/N]: y
 | deleted ada
 $ users delete bob -y --json
 | {"user": "bob", "deleted": true}

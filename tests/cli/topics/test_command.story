@@ -350,7 +350,7 @@ $ topics delete kept kept -y
 % topics delete a b
 < n
 ! Cluster: 127.0.0.1:19091
-! Delete a, b with all records? [y/N]: (no newline)
+! Delete a, b with all records? [y/N]: n
 = exit 130
 $ topics list -q
 | a
@@ -360,7 +360,7 @@ $ topics list -q
 % topics delete a b a
 < y
 ! Cluster: 127.0.0.1:19091
-! Delete a, b with all records? [y/N]: (no newline)
+! Delete a, b with all records? [y/N]: y
 | deleted a
 | deleted b
 $ topics delete c --yes --json

@@ -22,7 +22,7 @@ $ topics purge orders
 ! orders would lose 5 records: all that it has.
 ! audit would lose 1 record: all that it has.
 ! Cluster: 127.0.0.1:19091
-! Delete them? [y/N]: (no newline)
+! Delete them? [y/N]: no
 = exit 130
 >>> lose("ListGroups", "version")
 % topics purge audit orders
@@ -31,7 +31,7 @@ $ topics purge orders
 ! audit would lose 1 record: all that it has.
 ! orders would lose 5 records: all that it has.
 ! Cluster: 127.0.0.1:19091
-! Delete them? [y/N]: (no newline)
+! Delete them? [y/N]: no
 = exit 130
 >>> before("ListGroups", lambda: sleep(60))
 $ topics purge orders audit --json -y
@@ -99,7 +99,7 @@ $ consume a
 ~ no bar
 ! t would lose 4 records: those before 2026-01-31 11:00:00 +0000.
 ! Cluster: 127.0.0.1:19091
-! Delete them? [y/N]: (no newline)
+! Delete them? [y/N]: y
 | purged 4 records from t
 $ consume t -p 0
 | c

@@ -19,7 +19,7 @@ from support.nodes.embedded import running_node
 from support.nodes.embedded_clusters import is_settled, voters
 from support.processes.broker_process import free_address
 from support.stories.mishaps import IS_COMMAND, Mishaps
-from support.stories.screen import OUTPUT, Screen
+from support.stories.screen import ERRORS, OUTPUT, Screen
 from support.timing.futile_waits import no_clients_left, nobody_calls
 from support.timing.virtual_time import VirtualTime
 from support.waiting import until
@@ -35,7 +35,12 @@ from walrusmq.runtime.timing import clocks
 NOON_S = 1_769_860_800
 """When each story begins: 2026-01-31 12:00 UTC."""
 MAX_STEP_S = 120
-CHANGING = r"(?<=127\.0\.0\.1:)(?!19\d\d\d)\d{5}|[0-9a-f]{8}-[0-9a-f-]{27}|(?<=TopicId: )\S{22}"
+CHANGING = (
+    r"(?<=127\.0\.0\.1:)(?!19\d\d\d)\d{5}",
+    r"[0-9a-f]{8}-[0-9a-f-]{27}",
+    r"(?<=TopicId: )\S{22}",
+    r'(?<=_ms": \d{10})\d{3}',  # coordinators date their events by the steady clock
+)
 """What differs from run to run. It is replaced character by character, so that columns stay in place."""
 
 
@@ -75,7 +80,7 @@ class Stage:
 
         self._producer: Producer | None = None
         self._aliases = {self.address: "127.0.0.1:19091", self.other_address: "127.0.0.1:19099", str(folder): "FOLDER"}
-        self._changing = [CHANGING, re.escape(walrusmq.__version__)]
+        self._changing = [*CHANGING, re.escape(walrusmq.__version__)]
         self._tasks: list[asyncio.Task[None]] = []
         self._pipes: dict[str, BinaryIO] = {}
         self._stack = stack
@@ -103,7 +108,14 @@ class Stage:
 
         self.patch.chdir(self.folder)
         self.patch.setattr(asyncio, "run", lambda work: self.run(_as_command(work)))
+        self.patch.setattr("click.termui.visible_prompt_func", self._answer)
         self.patch.setattr(BAR, "show", lambda *_: None)  # its thread would stop the time
+
+    def _answer(self, prompt: str) -> str:
+        """Echo the answer to a question, as a terminal does."""
+        answer = input()
+        self.screen.add(ERRORS, f"{prompt}{answer}\n".encode())
+        return answer
 
     async def _close(self) -> None:
         await self._end_tasks()
