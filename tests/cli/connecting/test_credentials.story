@@ -49,6 +49,12 @@
 | raises Failed: can't read missing (setting ssl.ca.location): No such file or directory
 | raises Failed: OAUTHBEARER needs --token-file, or sasl.oauthbearer.token.endpoint.url with a client id and secret
 
+## A terminal is asked for a missing password
+>>> patch.setattr("click.prompt", lambda question, **how: print(question, how) or "typed"); use(lambda words: show.main(words, standalone_mode=False) or 0)
+% --user ada
+| Password of ada {'hide_input': True, 'confirmation_prompt': False, 'err': True}
+| 127.0.0.1:19091 ('SCRAM-SHA-256', 'ada', 'typed', None) None `walrusmq nodes -b 127.0.0.1:19091 --user ada`
+
 ## A file is read as Java and librdkafka read it
 >>> connect("", f'{plain} username="a\\\\"b" serviceName=x password=\'c\'; # end'); connect("", f"{plain} username=a password=b")
 | 127.0.0.1:19091 ('PLAIN', 'a"b', 'c', None) None `walrusmq nodes -b 127.0.0.1:19091 --command-config FOLDER/p`

@@ -134,18 +134,19 @@ $ node set slow.request.ms 1s
 $ node set log.retention.ms=-1 --json
 | {"log.retention.ms": "-1"}
 ! This also decides which records existing topics delete, unless they have their own setting.
+>>> alter("DescribeConfigs", {"name": "data.dir"}, value="data")
 $ node get
-| SETTING                      NODES  VALUE                                                                  SOURCE
-| listeners                    all    PLAINTEXT://127.0.0.1:19091                                            start settings
-| log.retention.ms             all    -1                                                                     node set
-| log.segment.delete.delay.ms  all    0                                                                      start settings
-| num.partitions               all    2                                                                      start settings
-| data.dir                     all    FOLDER/node-1  start settings
-| fsync                        all    never                                                                  start settings
-| http.listen                  all    127.0.0.1:x                                                            start settings
-| internal.listen              all    127.0.0.1:19191                                                        start settings
-| listen                       all    127.0.0.1:19091                                                        start settings
-| slow.request.ms              all    1000                                                                   node set, in place of 500
+| SETTING                      NODES  VALUE                        SOURCE
+| listeners                    all    PLAINTEXT://127.0.0.1:19091  start settings
+| log.retention.ms             all    -1                           node set
+| log.segment.delete.delay.ms  all    0                            start settings
+| num.partitions               all    2                            start settings
+| data.dir                     all    data                         start settings
+| fsync                        all    never                        start settings
+| http.listen                  all    127.0.0.1:x                  start settings
+| internal.listen              all    127.0.0.1:19191              start settings
+| listen                       all    127.0.0.1:19091              start settings
+| slow.request.ms              all    1000                         node set, in place of 500
 ! note: the cluster has log.retention.ms=-1, which was set at run time: it stays, even through restarts, until you run `walrusmq node set log.retention.ms --reset -b 127.0.0.1:19091`
 $ node get slow.request.ms num.io.threads
 | SETTING          NODES  VALUE  SOURCE

@@ -44,9 +44,9 @@ $ users password ada --new-password-file missing
 $ users password dee --generate
 ! walrusmq users password: there is no user dee: `walrusmq users list -b 127.0.0.1:19091` shows them
 = exit 1
->>> limit("connecting.credentials.ask_password", lambda prompt, twice: print(prompt, twice) or "typed")
+>>> patch.setattr("click.prompt", lambda question, **how: print(question, how) or "typed")
 % users password cy
-| New password of cy True
+| New password of cy {'hide_input': True, 'confirmation_prompt': True, 'err': True}
 | changed the password of cy
 $ users list
 | USER  CREDENTIALS

@@ -84,6 +84,7 @@ class Stage:
         self._tasks: list[asyncio.Task[None]] = []
         self._pipes: dict[str, BinaryIO] = {}
         self._stack = stack
+        self._main = main
         self._clients = AsyncExitStack()
         self._running: dict[int, AsyncExitStack] = {}
 
@@ -138,11 +139,15 @@ class Stage:
         self.time.begin_step()
         random.seed(1)
 
+    def use(self, program: Callable[[list[str]], int]) -> None:
+        """From now on, give the commands to this function in place of ``walrusmq``."""
+        self._main = program
+
     def command(self, words: list[str], typed: bytes = b"", *, is_terminal: bool = False) -> int:
         """Run a command, and return its exit code."""
         pipes, self._pipes = self._pipes, {}
         with self.screen.attached(typed, pipes, is_terminal=is_terminal):
-            code = main([self.real(word) for word in words])
+            code = self._main([self.real(word) for word in words])
 
         for api in self.mishaps.end():
             self.screen.note(f"no {api} request was hit")
