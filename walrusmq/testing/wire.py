@@ -131,7 +131,9 @@ class OverTheWire(Contents):
 
     def _unread(self, group: Group) -> int:
         spans = {partition: span for partition, span in self._spans().items() if partition.topic in group.topics}
-        ranges = {partition: (group.offsets.get(partition, span.start), span.end) for partition, span in spans.items()}
+        ranges = {
+            partition: (span.first_unread(group.offsets.get(partition)), span.end) for partition, span in spans.items()
+        }
         return sum(self._ask(lambda admin: admin.count_records(ranges)).values())
 
     def _backlog(self, group: Group) -> int:

@@ -217,7 +217,11 @@ async def test_the_report_of_a_node_without_coordinators(node, include_health):
         version=walrusmq.__version__,
         problems=["it is starting"],
         warnings=["it is full"],
-        free_disk_bytes=10, total_disk_bytes=30, bytes_received=1, bytes_sent=2, repaired_bytes=3,
+        free_disk_bytes=10,
+        total_disk_bytes=30,
+        bytes_received=1,
+        bytes_sent=2,
+        repaired_bytes=3,
         connections=4,
         is_catching_up=True,
         disk_failures=[messages.DiskFailure(node_id=3, problem="it hangs")],
@@ -339,7 +343,11 @@ async def test_the_groups_that_matter_most_get_the_room(
     assert report.group_shards == ListedShards(count=5, indexes=[0])
     if names[0] == "b":
         assert report.groups[0] == messages.GroupActivity(
-            group_id="b", state="Stable", generation=4, group_type="consumer", committed_ms=1,
+            group_id="b",
+            state="Stable",
+            generation=4,
+            group_type="consumer",
+            committed_ms=1,
             members=[messages.GroupMember(client_id="app", client_host="/host")] * 2,
             committed=[messages.GroupOffsets(topic="t", indexes=[0], offsets=[2])],
             subscribed=["missing", "t"],

@@ -100,8 +100,15 @@ async def test_the_first_event_has_everything(bench, page):
     bench.kill(3)
     topics = [messages.TransactionTopic(topic=name, indexes=[0, 1]) for name in ("t", "gone")]
     page.reports[1] = Report(
-        bytes_received=1, bytes_sent=2, repaired_bytes=3, connections=4, is_catching_up=True,
-        free_disk_bytes=5, total_disk_bytes=6, unstored_age_ms=120_000, groups_left_out=7,
+        bytes_received=1,
+        bytes_sent=2,
+        repaired_bytes=3,
+        connections=4,
+        is_catching_up=True,
+        free_disk_bytes=5,
+        total_disk_bytes=6,
+        unstored_age_ms=120_000,
+        groups_left_out=7,
         repairs=[
             messages.Repair(topic_id=each, partition=1, segment_id=8, source=2, done_bytes=3, size_bytes=4)
             for each in (T, topic_id(9))
@@ -121,32 +128,51 @@ async def test_the_first_event_has_everything(bench, page):
     advice = "Run `walrusmq doctor -b 127.0.0.1:9092`."
     assert picture.pop("commands")["topics"] == "walrusmq topics list -b 127.0.0.1:9092"
     assert picture == {
-        "time": clocks.wall_s(), "cluster": "ours", "node": 1, "bootstrap": "127.0.0.1:9092",
+        "time": clocks.wall_s(),
+        "cluster": "ours",
+        "node": 1,
+        "bootstrap": "127.0.0.1:9092",
         "findings": [
             {"verdict": "problem", "what": "A\\u202e problem.", "advice": advice, "isRemark": False},
             {"verdict": "warning", "what": "A remark.", "advice": "", "isRemark": True},
         ],
-        "problems": [f"A\\u202e problem. {advice}"], "warnings": ["A remark."], "isFailingOver": False,
-        "unstored": "2 minutes", "away": [3], "repairs": [["t", 1, 8, 1, 2, 3, 4]],
+        "problems": [f"A\\u202e problem. {advice}"],
+        "warnings": ["A remark."],
+        "isFailingOver": False,
+        "unstored": "2 minutes",
+        "away": [3],
+        "repairs": [["t", 1, 8, 1, 2, 3, 4]],
         "transactions": [
             {"id": "tx", "state": "Ongoing", "openMs": 9, "timeoutMs": 10, "topics": ["t"], "heldBack": 11}
         ],
-        "mayLackGroups": False, "groupsLeftOut": 7, "groups": {}, "partitions": 2, "topicsLeftOut": 0,
+        "mayLackGroups": False,
+        "groupsLeftOut": 7,
+        "groups": {},
+        "partitions": 2,
+        "topicsLeftOut": 0,
         "topics": {
             "t": {
-
-                    "internal": False,
-                    "partitions": 2,
-                    "full": [LogConfig().max_segment_entries, LogConfig().segment_bytes]
-                ,
+                "internal": False,
+                "partitions": 2,
+                "full": [LogConfig().max_segment_entries, LogConfig().segment_bytes],
                 "chains": [chain(open=[1, 2, 0, 30, 300, [2, 1]], hidden=[[4, 5]]), chain()],
             }
         },
     }
     assert first.keys() - second.keys() == {"toMove"}
     assert {name: value for name, value in first.items() if name not in ("toMove", "share")} == {
-        "id": 1, "state": "live", "controller": True, "version": "0.1.0", "rack": "a", "page": None,
-        "received": 1, "sent": 2, "repaired": 3, "isCatchingUp": True, "connections": 4, "disk": [5, 6],
+        "id": 1,
+        "state": "live",
+        "controller": True,
+        "version": "0.1.0",
+        "rack": "a",
+        "page": None,
+        "received": 1,
+        "sent": 2,
+        "repaired": 3,
+        "isCatchingUp": True,
+        "connections": 4,
+        "disk": [5, 6],
     }
     assert [(each["state"], each["controller"], "disk" in each) for each in (second, third)] == [
         *(("draining", False, True), ("down", False, False)),
@@ -295,8 +321,12 @@ async def test_a_group_is_sent_when_it_changes_and_as_null_when_it_is_gone(bench
         1,
         {
             **usual,
-            "protocol": "classic", "behindS": 7, "heading": "up", "trends": ["In t, it is growing."],
-            "committed": {"t": [[0, 1], [2, None]], "u": [[0], [1]]}, "dropped": ["u"],
+            "protocol": "classic",
+            "behindS": 7,
+            "heading": "up",
+            "trends": ["In t, it is growing."],
+            "committed": {"t": [[0, 1], [2, None]], "u": [[0], [1]]},
+            "dropped": ["u"],
         },
     )
     committed = {"t": [[0, 1], [3, 4], [1, 0], [0, 5]]}

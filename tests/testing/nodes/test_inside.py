@@ -17,7 +17,10 @@ from support.clients.kit import values_in
 from support.waiting import PATIENCE_S
 
 from walrusmq import blocking
+from walrusmq.client import TopicPartition
+from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.testing import Broker, Record
+from walrusmq.testing.existing import ExistingBroker
 
 RESETS = 20
 
@@ -199,3 +202,12 @@ def test_no_record_leaks_between_two_hundred_tests_on_one_broker(walrus: Broker)
         walrus.reset()
         costs_s.append(time.process_time() - began_s)
     assert median(costs_s) < 0.02
+
+
+def test_deleted_records_are_no_lag(walrus: Broker) -> None:
+    produce_values(walrus.bootstrap_servers, "orders", ["1", "2", "3", "4"])
+    topic = DeleteRecordsTopic(name="orders", partitions=[DeleteRecordsPartition(offset=3)])
+    with blocking.Admin(walrus.bootstrap_servers) as admin, ExistingBroker(walrus.bootstrap_servers) as existing:
+        admin.reset_group("billing", {TopicPartition("orders", 0): 1})
+        admin.ask(DeleteRecordsRequest(topics=[topic], timeout_ms=PATIENCE_S * 1000))
+        assert (values_in(walrus, "orders"), walrus.lag("billing"), existing.lag("billing")) == ([b"4"], 1, 1)

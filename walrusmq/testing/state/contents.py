@@ -32,6 +32,10 @@ class Span(NamedTuple):
     end: int
     gaps: Gaps
 
+    def first_unread(self, committed: int | None) -> int:
+        """Where a group's lag begins. Deleted records don't count."""
+        return self.start if committed is None else max(committed, self.start)
+
 
 class Contents(Waits):
     """Inspects a broker. All methods may be called from any thread. `Controls` describes the public ones."""
@@ -169,7 +173,7 @@ class Contents(Waits):
         topics = group.topics
         spans = {partition: span for partition, span in self._spans().items() if partition.topic in topics}
         return sum(
-            count_between(group.offsets.get(partition, span.start), span.end, span.gaps)
+            count_between(span.first_unread(group.offsets.get(partition)), span.end, span.gaps)
             for partition, span in spans.items()
         )
 
