@@ -166,3 +166,22 @@
 >>> outlook.heading; Outlook.from_wire(outlook.to_wire()) == outlook
 | stuck
 | True
+
+## Arrivals are counted between the ends that were seen
+>>> from walrusmq.findings.arrivals import Arrivals
+>>> arrivals = Arrivals([(25_000, 100), (0, 900), (10_000, 400), (12_000, 500)])
+>>> arrivals.oldest_end, Arrivals([]).oldest_end, [arrivals.end_before(age_ms) for age_ms in (0, 1, 25_000, 25_001)]
+| (100, 0, [900, 500, 100, None])
+>>> [arrivals.has_waited(offset, age_ms) for offset, age_ms in ((99, 25_000), (100, 25_000), (0, 25_001))]
+| True
+| False
+| None
+>>> [f"{rate:.2f}" for gaps in ((), [(200, 300), (600, 650)]) for rate in arrivals.rates(gaps)]
+| 32.82
+| 32.31
+| 32.00
+| 27.95
+| 26.73
+| 26.00
+>>> Arrivals([]).rates(), Arrivals([(1, 5), (90_000, 0)]).rates()
+| ([], [])

@@ -211,7 +211,8 @@ $ dev --demo --ready-file ready
 | asked to stop: 2
 | asked to stop: 1
 = after 7 s
->>> Keys.is_terminal = True; admin.delete_topic("orders"); alter("DescribeCluster", details=[NodeDetails(is_voter=True)] * 3); interrupt(1.1)
+>>> Keys.is_terminal = True; offsets("billing"); watch("DescribeCluster", lambda asked: asked.include_details); admin.delete_topic("orders"); alter("DescribeCluster", details=[NodeDetails(is_voter=True)] * 3); interrupt(1.1)
+| orders-0@8 orders-1@4 orders-2@4
 $ dev --demo
 | starts: --node-id=1 --allow-fewer-replicas=true --monitor-check-ms=200 --log-retention-check-interval-ms=5000 --log-segment-delete-delay-ms=1000 --offsets-topic-num-partitions=3 --offsets-topic-segment-bytes=1048576 --group-initial-rebalance-delay-ms=0 --replica-rejoin-ms=2000 --repair-delay-ms=10000 --ready-file --stop-at-eof |
 | starts: --node-id=2 --allow-fewer-replicas=true --monitor-check-ms=200 --log-retention-check-interval-ms=5000 --log-segment-delete-delay-ms=1000 --offsets-topic-num-partitions=3 --offsets-topic-segment-bytes=1048576 --group-initial-rebalance-delay-ms=0 --replica-rejoin-ms=2000 --repair-delay-ms=10000 --ready-file --stop-at-eof --join 127.0.0.1:9093 |
@@ -221,6 +222,7 @@ $ dev --demo
 | node 3 ready on 127.0.0.1:19091 (pid 103, overview http://127.0.0.1:9294)
 | Ctrl-C stops, and removes all data
 | bootstrap.servers=127.0.0.1:19091,127.0.0.1:19091,127.0.0.1:19091
+~ 0 s: DescribeCluster True
 |
 | Watch it at http://127.0.0.1:9094
 | The group billing reads orders, whose segments hold 200 records.

@@ -6,40 +6,40 @@ $ groups list
 ! There are no consumer groups.
 $ groups list --json
 | []
->>> topic("orders", 2); topic("audit"); topic("gone"); send("orders", "abc", ago_s=59); send("orders", "d", 1, ago_s=30)
+>>> topic("orders", 2); topic("audit"); topic("gone"); send("orders", "abc", ago_s=30); send("orders", "d", 1, ago_s=20)
 >>> commit("done", orders=[3, 1]); commit("billing", orders=[1, 0], gone=[0]); admin.delete_topic("gone")
 $ groups list
 | GROUP    STATE  LAG  TOPICS  BEHIND
-| billing  Empty  3    orders  59s
+| billing  Empty  3    orders  30s
 | done     Empty  0    orders  0s
 % groups list
 | GROUP    STATE  LAG  TOPICS  BEHIND
-| billing  Empty  3    orders  59s   |
+| billing  Empty  3    orders  30s   |
 | done     Empty  0    orders  0s    |
 >>> send("audit", "e", ago_s=60); _ = await transaction("till", ("audit", 0), end="commit"); commit("archive", audit=[0])
 >>> admin.reset_share_group("workers", {("orders", 0): 2})
 $ groups list
 | GROUP    STATE  LAG  TOPICS  BEHIND
 | archive  Empty  2    audit   1m
-| billing  Empty  3    orders  59s
+| billing  Empty  3    orders  30s
 | done     Empty  0    orders  0s
-| workers  Empty  1    orders  59s
+| workers  Empty  1    orders  30s
 $ groups list --json
-| (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": 2, "lag_seconds": 60, "topics": ["audit"], "unknown_partitions": 0}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 59, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": 1, "lag_seconds": 59, "topics": ["orders"], "unknown_partitions": 0}]
+| (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": 2, "lag_seconds": 60, "topics": ["audit"], "unknown_partitions": 0}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": 1, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}]
 >>> leaderless("orders", 1)
 $ groups list
 ! The lag leaves out partitions whose leader is down: orders-1
 | GROUP    STATE  LAG  TOPICS  BEHIND
 | archive  Empty  2    audit   1m
-| billing  Empty  2    orders  59s
+| billing  Empty  2    orders  30s
 | done     Empty  -    orders  -
-| workers  Empty  1    orders  59s
+| workers  Empty  1    orders  30s
 ! The lag of 1 group may be higher: `walrusmq groups describe billing -b 127.0.0.1:19091` says why.
 >>> refuse("OffsetFetch", "GROUP_AUTHORIZATION_FAILED", {"group_id": "archive"}); lose("DescribeShareGroupOffsets", "version")
 $ groups list --json
 ! The lag of workers is unknown: DescribeShareGroupOffsets failed (version)
 ! The lag of archive is unknown: the offsets of group archive: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
-| (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": null, "lag_seconds": null, "topics": [], "unknown_partitions": null}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 59, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": null, "lag_seconds": null, "topics": [], "unknown_partitions": null}]
+| (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": null, "lag_seconds": null, "topics": [], "unknown_partitions": null}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": null, "lag_seconds": null, "topics": [], "unknown_partitions": null}]
 >>> refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED")
 $ groups list
 ! The lag of the consumer groups is unknown: finding an offset of audit-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
@@ -47,7 +47,7 @@ $ groups list
 | archive  Empty  -    audit   -
 | billing  Empty  -    orders  -
 | done     Empty  -    orders  -
-| workers  Empty  1    orders  59s
+| workers  Empty  1    orders  30s
 >>> refuse("Fetch", "TOPIC_AUTHORIZATION_FAILED")
 $ groups list
 | GROUP    STATE  LAG  TOPICS
@@ -61,10 +61,10 @@ $ groups list
 ! BEHIND is missing for 2 groups: `walrusmq groups describe GROUP -b 127.0.0.1:19091` shows it.
 | GROUP    STATE   LAG  TOPICS         BEHIND
 | archive  Empty   3    audit, orders  -     |
-| billing  Empty   3    orders         59s   |
+| billing  Empty   3    orders         30s   |
 | done     Empty   0    orders         0s    |
 | workers  Empty   1    orders         -     |
-| zoo      Stable  3    orders         59s   |
+| zoo      Stable  3    orders         30s   |
 ! The lag of 1 group may be higher: `walrusmq groups describe zoo -b 127.0.0.1:19091` says why.
 >>> leaderless("orders", 1)
 $ groups list
@@ -72,10 +72,10 @@ $ groups list
 ! BEHIND is missing for 2 groups: `walrusmq groups describe GROUP -b 127.0.0.1:19091` shows it.
 | GROUP    STATE   LAG  TOPICS         BEHIND
 | archive  Empty   2    audit, orders  -
-| billing  Empty   2    orders         59s
+| billing  Empty   2    orders         30s
 | done     Empty   -    orders         -
 | workers  Empty   1    orders         -
-| zoo      Stable  3    orders         59s
+| zoo      Stable  3    orders         30s
 ! The lag of 3 groups may be higher: `walrusmq groups describe GROUP -b 127.0.0.1:19091` says why.
 
 ## The list gives up on a cluster that doesn't answer

@@ -292,3 +292,41 @@ $ redrive dlq
 $ consume orders -o 2
 | g
 | h
+
+## A partition that can't be read spoils only its own letters
+>>> topic("jobs", 3); topic("copy")
+>>> for index in range(3):
+...     await send("jobs", [f"{index}a", f"{index}b"], index)
+>>> for index, offset in ((0, 0), (1, 0), (2, 0), (1, 1), (2, 1)):
+...     await send("dlq", [None], headers=share("jobs", index, offset))
+>>> def of_jobs(asked):
+...     return asked.topics[0].name == "jobs" and asked.topics[0].partitions[0].timestamp == -2
+>>> def watch_reads():
+...     watch("ListOffsets", lambda asked: sorted(part.partition_index for part in asked.topics[0].partitions), when=of_jobs)
+>>> refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED", {"partition_index": 2}, when=of_jobs); watch_reads()
+$ redrive dlq --dry-run
+~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [0]
+! Every group that reads jobs gets these records again, not only the one that failed.
+~ 0 s: ListOffsets [1, 2]
+~ 0 s: ListOffsets [1]
+~ 0 s: ListOffsets [1]
+~ 0 s: ListOffsets [2]
+! walrusmq redrive: offset 2 of dlq-0 can't be sent back: finding an offset of jobs-2: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). The next run begins there
+| would send 2 letters to jobs
+= exit 1
+# A record takes 402 bytes, so the oldest ones are dropped and read again.
+>>> limit("redrive.original_records.MAX_KEPT_BYTES", 804); watch_reads()
+>>> send("dlq", [None], 1, headers=share("jobs", 0, 1)); send("dlq", [None], 1, headers=share("jobs", 0, 9))
+>>> send("dlq", [None], 1, headers=share("jobs", 0, 1)); send("dlq", [None], 1, headers=share("jobs", 2, 1))
+$ redrive dlq --dry-run --skip
+~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [0]
+! Every group that reads jobs gets these records again, not only the one that failed.
+~ 0 s: ListOffsets [1, 2]
+~ 0 s: ListOffsets [1, 2]
+~ 0 s: ListOffsets [0]
+! offset 1 of dlq-1 can't be sent back: it has no copy of its record, and offset 9 of jobs-0 is gone
+~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [0]
+| would send 8 letters to jobs, passing over 1

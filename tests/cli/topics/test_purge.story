@@ -141,3 +141,39 @@ $ topics purge t -y
 | purged 1 record from t
 $ consume t
 | g
+
+## A record without a timestamp is kept, unless enough old ones follow it
+>>> from support.nodes.embedded import Wire, produce
+>>> from walrusmq.protocol.records.batch import Record, encode_batch
+>>> async def store(partition, ages):
+...     """One record for each letter: (o)ld, from the year (z)ero, (n)ew, or without a timestamp."""
+...     times_ms = {"o": 1769850000000, "z": 0, "n": 1769860800000, "-": -1}
+...     async with await Wire.to(nodes[1]) as wire:
+...         for letter in ages:
+...             await wire.ask(produce("t", encode_batch([Record(0, times_ms[letter], None, letter.encode(), ())]), partition=partition), 9)
+>>> start(); topic("t", 5); limit("topics.old_records.LOOK_BACK", 2)
+>>> store(0, "o-on"); store(1, "-oon"); store(2, "oo-o-----n"); store(3, "zo"); store(4, "oo-o-o-o-o-o")
+$ topics purge t --older-than 1h -y
+! t-0 is kept from offset 1 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
+! t-2 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
+! t-4 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
+| purged 10 records from t
+>>> admin.find_offsets("t", "earliest")
+| {TopicPartition(topic='t', partition=0): 1, TopicPartition(topic='t', partition=1): 3, TopicPartition(topic='t', partition=2): 2, TopicPartition(topic='t', partition=3): 2, TopicPartition(topic='t', partition=4): 2}
+>>> alter("Fetch", records=b"", times=2); store(3, "on"); watch("Fetch", lambda asked: asked.topics[0].partitions[0].partition)
+$ topics purge t --older-than 1h -y
+~ 0 s: Fetch 0
+~ 0 s: Fetch 0
+~ 0 s: Fetch 0
+! t-0 is kept from offset 1 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
+~ 0 s: Fetch 1
+~ 0 s: Fetch 2
+~ 0 s: Fetch 2
+! t-2 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
+~ 0 s: Fetch 3
+~ 0 s: Fetch 4
+~ 0 s: Fetch 4
+~ 0 s: Fetch 4
+! t-4 is kept from offset 2 on, which has no timestamp. A lower retention.ms deletes such records by the time of their writing.
+~ 0 s: Fetch 3
+| purged 1 record from t

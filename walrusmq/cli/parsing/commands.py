@@ -47,7 +47,7 @@ class Failed(click.ClickException):
     def __init__(self, message: str) -> None:
         super().__init__(message)
         context = click.get_current_context(silent=True)
-        self.command = context.command_path if context else "walrusmq"
+        self.command = context.command_path.rstrip() if context else "walrusmq"  # an inner context may have no name
         self.reach = options_to_reach(context)
 
 
