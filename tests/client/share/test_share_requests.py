@@ -21,12 +21,13 @@ RESET, ISOLATION, LIMIT = "share.auto.offset.reset", "share.isolation.level", "s
 
 
 class Queue(ScriptedCluster):
-    """A share group with a lock of 3 s and a heartbeat each second. Only the test makes records available."""
+    """A share group with a heartbeat each second. Only the test makes records available."""
 
     def __init__(self, monkeypatch):
         super().__init__(monkeypatch)
         self.available = defaultdict(list)
         """By partition: the offset and the delivery count of each record."""
+        self.lock_ms = 3000
         self.limit = 3
         """The limit that fetches name. Kafka's have 0."""
         self.sessions = defaultdict(set)
@@ -87,7 +88,7 @@ class Queue(ScriptedCluster):
     def _acknowledge(self, request):
         parts = [{"partition_index": at, "error_code": code} for at, code in self._take_answers(request).items()]
         topics = [{"topic_id": TOPIC_ID, "partitions": parts}]
-        return response("ShareAcknowledge", responses=topics, acquisition_lock_timeout_ms=3000)
+        return response("ShareAcknowledge", responses=topics, acquisition_lock_timeout_ms=self.lock_ms)
 
     def _fetch(self, request):
         session = self.sessions[self.asked[-1].node_id]
@@ -111,7 +112,7 @@ class Queue(ScriptedCluster):
                 "partitions": [{"partition_index": at, "records": b""} | each for at, each in parts.items()],
             }
         ]
-        return response("ShareFetch", responses=topics, acquisition_lock_timeout_ms=3000)
+        return response("ShareFetch", responses=topics, acquisition_lock_timeout_ms=self.lock_ms)
 
     def _records(self, taken):
         """Each batch also has a record that isn't acquired. Offset 13 has no record."""
@@ -280,14 +281,15 @@ async def test_leaders_share_the_waiting_time_and_none_waits_while_another_has_r
         queue.asked.clear()
         assert await consumer.getmany(timeout_ms=300) == {}
 
-        queue.put(1, 2)
+        first = queue.fetches()[0][1]
+        queue.put(1, 2, partition=first - 1)
         for _ in range(2):
             consumer.accept(await consumer.getone())
 
         times_s, nodes, waits_ms = zip(*queue.fetches(), strict=True)
-        assert times_s == pytest.approx([0.05, 0.175, 0.3, 0.35, 0.475, 0.475, 0.475][: len(times_s)], abs=0.002)
+        assert times_s == pytest.approx([0.05, 0.175, 0.3, 0.35, 0.475, 0.475, 0.475], abs=0.002)
         assert waits_ms[:3] == (125, 125, pytest.approx(50, abs=1))
-        assert (nodes[-3:], waits_ms[-3:]) == ((1, 2, 1), (125, 0, 125))
+        assert (nodes[-3:], waits_ms[-3:]) == ((first, 3 - first, first), (125, 0, 125))
 
 
 @pytest.mark.parametrize(("comes_back_s", "answers"), [(0.9, []), (1.2, ["put back"])])
@@ -623,3 +625,63 @@ async def test_a_last_delivery_runs_alone_after_the_answers_of_all_others_are_st
 
     assert events == expected
     assert ((0.005, "put back", 3, 3) in queue.acknowledged) == bool(limit)
+
+
+@pytest.mark.traceback
+@in_client_time
+async def test_a_stop_ends_the_waits_of_failed_jobs_and_saves_the_delay_before_a_last_delivery(queue):
+    async def fail(record):
+        raise OSError
+
+    async with worker() as consumer:
+        queue.put(1)
+        queue.put(2, count=2)
+        later(0.5, consumer.stop_processing)
+        await consumer.process(fail, concurrency=3)
+
+        assert sorted(each[1:3] for each in queue.acknowledged) == [("put back", 2), ("release", 1)]
+        assert elapsed_s() == pytest.approx(0.5, abs=0.26)
+
+
+@in_client_time
+async def test_a_last_delivery_waits_five_minutes_for_a_handler_that_hangs(queue, caplog):
+    async def handle(record):
+        begun.append((record.offset, round(elapsed_s())))
+        await asyncio.sleep(310 * (record.offset == 1))
+
+    begun = []
+    queue.limit, queue.configs = 0, {LIMIT: "3"}
+    queue.heartbeat = {"heartbeat_interval_ms": 99_000}
+    queue.lock_ms = 900_000
+    async with worker() as consumer:
+        queue.put(1)
+        later(0.1, queue.put, 2, count=3)
+        later(301, consumer.stop_processing)
+        await consumer.process(handle, concurrency=2)
+
+    assert (begun, round(elapsed_s())) == ([(1, 0), (2, 300)], 310)
+    assert (
+        caplog.messages[0] == "a job on its last delivery must run alone, and waits for the handler of t-0 at offset 1"
+    )
+    assert caplog.text.count("the handler of t-0 at offset 1 seems to hang") == 1
+
+
+@pytest.mark.parametrize("sizes", [[6], [1] * 6, [2, 2, 2], [3, 3], [4, 2]])
+@in_client_time
+async def test_only_the_acquired_records_of_the_batches_are_returned(queue, sizes):
+    offsets = iter(range(6))
+    data = b"".join(encode_batch([Record(next(offsets), 0, None, b"") for _ in range(size)]) for size in sizes)
+    ranges = [{"first_offset": at, "last_offset": at, "delivery_limit": 3} for at in (1, 3)]
+
+    async with worker() as consumer:
+        queue.errors = {0: {"records": data + b"never read", "acquired_records": ranges}}
+        assert [record.offset for record in await take(consumer)] == [1, 3]
+        with pytest.raises(ValueError, match="max_records"):
+            await take(consumer, 0)
+
+
+@in_client_time
+async def test_a_start_that_may_not_set_a_config_names_the_rights_that_it_needs(queue):
+    queue.answer("IncrementalAlterConfigs", response("IncrementalAlterConfigs", responses=[{"error_code": 30}]))
+    with pytest.raises(BrokerError, match="DescribeConfigs and AlterConfigs on the group: or leave auto_offset_reset"):
+        await worker(auto_offset_reset="latest").start()
