@@ -92,8 +92,8 @@ async def test_a_frame_is_answered_once_each_chunk_is_stored_or_refused(bench):
     node.send(node.chunk(), node.chunk(index=1, text="slow"), watermarks=["w"])
     assert await bench.after(5) == ["0 marks ['w']", "0 t-0 gets x at 5", "0 t-1 gets slow at 5", "1 answer 2 []"]
 
-    node.send(*(node.chunk(text=text) for text in ("slow", "lost", "x", "bad")))
-    assert (await bench.after(5))[4:] == ["2 answer 2 [3, 1]: it is bad"]
+    node.send(*(node.chunk(text=text) for text in ("slow", "lost", "bad")), node.chunk("other"), node.chunk())
+    assert (await bench.after(5))[3:] == ["0 t-0 gets x at 5", "2 answer 2 [2, 3, 1]: it is bad"]
     assert [replica.config for replica in node.replicas.values()] == ["first of t"] * 2
 
 

@@ -122,7 +122,7 @@ def test_who_may_beat_and_sync_and_so_stay_a_member(world, fields, heartbeat_cod
             world.modern.beat()
             assert ErrorCode(ask(world, kind(**fields)).error_code).name == code
 
-    world.wait(SESSION_MS - 1)
+    world.wait(SESSION_MS - 1 if "group_instance_id" in fields else SESSION_MS * 3 // 4 - 1)
     world.finish()
     assert (world.old.member_id in world.group.members) == (sync_code == "NONE")
 
@@ -149,6 +149,17 @@ def test_an_assignment_has_the_version_of_the_subscription_and_a_new_target_call
         world.wait(wait_ms)
         world.finish()
         assert ("new" in world.group.members) == is_member
+
+
+def test_a_member_that_waits_for_partitions_is_called_to_rejoin_only_once_they_are_free():
+    world = World(2)
+    owner = Consumer(world, TOPIC)
+    owner.beat()
+    sender = {"group_id": GROUP, "member_id": "new", "generation_id": ask(world, joining()).generation_id}
+    ask(world, SyncGroupRequest(**sender))
+
+    codes = [owner.beat() and ask(world, HeartbeatRequest(**sender)).error_code for _ in range(2)]
+    assert codes == [ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS]
 
 
 @pytest.mark.parametrize("syncs", [True, False])
