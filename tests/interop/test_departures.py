@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
-from itertools import cycle
 
 import pytest
 from interop.compat.piped_consumers import PATIENCE_S, PipedConsumers
@@ -20,6 +19,7 @@ from support.processes.broker_process import installed_command
 from support.timing.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin
+from walrusmq.broker.groups.reset_fences import ResetFences
 from walrusmq.broker.handlers import offset_fetch
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchResponseGroup
@@ -65,16 +65,24 @@ def follow_command(cluster: LocalCluster, consumers: PipedConsumers, client: str
 
 
 def refuse_offset_fetches(patch: pytest.MonkeyPatch) -> None:
-    """Refuse each group twice before it gets its offsets, as when its coordinator changes. Our admin is spared."""
-    respond = offset_fetch._group_response
-    codes = defaultdict(lambda: cycle([ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR, None]))
+    """Refuse each group twice at its start and after each reset, as when its coordinator changes. Our admin is spared.
+
+    The refusals must end: KafkaJS asks once for each node, and joins again if the first answer is NOT_COORDINATOR.
+    """
+    respond, begin = offset_fetch._group_response, ResetFences.begin
+    codes = defaultdict(lambda: iter([ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR]))
+
+    def begin_reset(fences, group_id):
+        begin(fences, group_id)
+        codes.pop(group_id, None)
 
     async def refuse(requested, context, *more):
-        if "walrus" not in (context.client_id or "") and (code := next(codes[requested.group_id])):
+        if "walrus" not in (context.client_id or "") and (code := next(codes[requested.group_id], None)):
             return OffsetFetchResponseGroup(group_id=requested.group_id, error_code=code)
         return await respond(requested, context, *more)
 
     patch.setattr(offset_fetch, "_group_response", refuse)
+    patch.setattr(ResetFences, "begin", begin_reset)
 
 
 @pytest.fixture(scope="module", params=["through a gateway", pytest.param("directly", marks=pytest.mark.soak)])

@@ -68,7 +68,7 @@ async def test_a_removal_waits_for_its_delay_and_is_repeated_until_it_works(virt
             raise OSError(errno.EBUSY, "busy")
 
     removals = store.resources.removals
-    removals.add("removing the busy one", lambda: remove("busy", failures=2))
+    removals.add("removing the busy one", lambda: remove("busy", failures=3))
     removals.add("removing the late one", lambda: remove("late"), delay_ms=60_000)
     removals.add("removing the last one", lambda: remove("last"), delay_ms=2**62)
     await asyncio.sleep(MAX_REMOVAL_DELAY_S + 1)
@@ -76,6 +76,6 @@ async def test_a_removal_waits_for_its_delay_and_is_repeated_until_it_works(virt
     removals.add("removing one at the stop", lambda: remove("stop"), delay_ms=60_000)
     await store.stop()
 
-    assert [name for name, _ in attempts] == ["busy", "busy", "busy", "late", "last", "stop"]
-    assert [at_s for _, at_s in attempts[3:]] == [60, MAX_REMOVAL_DELAY_S, MAX_REMOVAL_DELAY_S + 1]
+    assert [name for name, _ in attempts] == [*["busy"] * 4, "late", "last", "stop"]
+    assert [at_s for _, at_s in attempts[4:]] == [60, MAX_REMOVAL_DELAY_S, MAX_REMOVAL_DELAY_S + 1]
     assert caplog.messages == ["removing the busy one failed, and will be tried again: [Errno 16] busy"]
