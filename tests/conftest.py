@@ -154,11 +154,15 @@ def nothing_slow_by_chance() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def no_stale_log_handlers() -> Iterator[None]:
-    """Undo the logging setup of a command that ran in this process, or later tests would log to its closed stream."""
+    """Undo the logging setup of a command that ran in this process. Later tests would log to its closed stream."""
     handlers = set(logging.root.handlers)
     level = logging.root.level
+    client_log = logging.getLogger("walrusmq.client")
+    client_level = client_log.level
     yield
 
+    if client_log.level != client_level:  # the demo silences the clients
+        client_log.setLevel(client_level)
     for handler in set(logging.root.handlers) - handlers:
         if type(handler) is logging.StreamHandler:
             logging.root.removeHandler(handler)
