@@ -62,7 +62,7 @@ class Leaders(ScriptedCluster):
 
         self.delays_s["Fetch"] = 0 if parts else request.max_wait_ms / 1000
         partitions = [{"partition_index": at, "records": b""} | fields for at, fields in parts.items()]
-        topics = [{"topic_id": self.topic_id, "partitions": partitions}]
+        topics = [{"topic": "t", "topic_id": self.topic_id, "partitions": partitions}]
         return response(
             "Fetch", session_id=session_id, responses=topics, node_endpoints=[{"node_id": 2, "host": HOST, "port": 2}]
         )
@@ -114,6 +114,21 @@ async def test_a_session_lists_only_changes_and_starts_over_after_a_refusal(clus
         "session_epoch": 0,
         "rack_id": "r",
     }
+
+
+@in_client_time
+async def test_an_older_broker_gets_names_and_a_partition_gets_more_than_its_share_once_it_is_read(cluster):
+    cluster.max_versions["Fetch"] = 12
+    cluster.leaders, cluster.ends[0] = [1] * 256, 4
+    async with Consumer(ADDRESS, "t") as consumer:
+        await consumer.getone()
+        await asyncio.sleep(0.1)
+        consumer.seek(T0, 3)
+        await consumer.getone()
+
+    topics = [topic for each in cluster.requests("Fetch") for topic in each.request.topics]
+    sizes = [each.partition_max_bytes for topic in topics for each in topic.partitions if each.partition == 0]
+    assert ({topic.topic for topic in topics}, sizes[0], sizes[-1] > sizes[0]) == ({"t"}, 256 << 10, True)
 
 
 @in_client_time

@@ -14,6 +14,11 @@ def response(api, **fields):
     return _built(next(each.response for each in API_BY_KEY.values() if each.name == api), fields)
 
 
+def request(api, **fields):
+    """Like `response`."""
+    return _built(next(each.request for each in API_BY_KEY.values() if each.name == api), fields)
+
+
 def _built(kind, value):
     while get_args(kind):
         kind = get_args(kind)[0]
