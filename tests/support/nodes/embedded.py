@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from support.nodes.leftovers import Owner
 from support.timing.futile_waits import lacks_majority, no_clients_left, no_majority_left
 from support.waiting import PATIENCE_S
 
@@ -39,15 +40,21 @@ async def running_node(
 ) -> AsyncIterator[Node]:
     """A started node, stopped at the end."""
     node = Node(settings(folder, **given), files=files, clock=clock, bucket=bucket)
-    await node.start()
+    owner = Owner()
+    with owner:
+        await node.start()
+
     try:
         yield node
     finally:
         is_left_alone = not node.is_stopping and await lacks_majority(node)
-        with no_majority_left(is_left_alone), no_clients_left(is_left_alone):
+        with no_majority_left(is_left_alone), no_clients_left(is_left_alone), owner:
             await node.stop()
             while node.is_stuck:  # a busy machine: the folder must be free for the next node
                 await node.stop()
+
+    leftovers = await owner.leftovers()
+    assert not leftovers, f"the stopped node has left tasks or timers: {leftovers}"
 
 
 class Wire:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import threading
+from contextvars import Context, ContextVar
 from dataclasses import dataclass
 from pathlib import Path
 
 DESCRIPTORS = next((Path(name) for name in ("/proc/self/fd", "/dev/fd") if Path(name).exists()), None)
+ENDING_TURNS = 10
+"""The turns of the event loop that a cancelled task may need to end."""
 
 
 @dataclass(frozen=True)
@@ -40,3 +44,40 @@ def _descriptors() -> list[str]:
         except OSError:  # macOS has no links there
             found.append(name)
     return found
+
+
+_owner: ContextVar[Owner] = ContextVar("owner")
+
+
+class Owner:
+    """Follows the tasks and timers that are started inside its ``with`` blocks, and all that those start in turn."""
+
+    def __enter__(self) -> None:
+        self._token = _owner.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        _owner.reset(self._token)
+
+    async def leftovers(self) -> list[str]:
+        """Its tasks that don't end at once, and its timers that would call our code."""
+        for _ in range(ENDING_TURNS):
+            if not self._running():
+                break
+            await asyncio.sleep(0)
+        return [repr(each) for each in self._running()]
+
+    def _running(self) -> list[asyncio.Task | asyncio.TimerHandle]:
+        scheduled = getattr(asyncio.get_running_loop(), "_scheduled", ())  # uvloop doesn't show its timers
+        timers = [timer for timer in scheduled if not timer.cancelled() and _is_ours(timer._callback)]
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        return [each for each in (*tasks, *timers) if _context_of(each).get(_owner) is self]
+
+
+def _is_ours(callback: object) -> bool:
+    function = getattr(callback, "func", callback)
+    return (getattr(function, "__module__", None) or "").startswith("walrusmq.")
+
+
+def _context_of(work: asyncio.Task | asyncio.TimerHandle) -> Context:
+    """Python 3.11 has no ``get_context``."""
+    return next(each for each in gc.get_referents(work) if isinstance(each, Context))
