@@ -33,6 +33,8 @@ from walrusmq.client import Acl, TopicPartition
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.testing import Broker
 
+pytestmark = pytest.mark.medium
+
 Copy = Callable[..., tuple[int, str]]
 LONGEST = 2**31 - 1
 
