@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 import signal
@@ -9,6 +10,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 from support.waiting import PATIENCE_S, eventually
@@ -26,6 +28,26 @@ def test_each_async_method_has_a_blocking_version(name: str) -> None:
         return {name for name, _ in inspect.getmembers(cls, inspect.isfunction) if not name.startswith("_")}
 
     assert methods(getattr(client, name)) - ASYNCIO_ONLY == methods(getattr(blocking, name))
+
+
+@pytest.mark.parametrize("name", ["Consumer", "ShareConsumer"])
+@pytest.mark.parametrize("method", ["getmany", "batches", "process"])
+def test_a_blocking_method_has_the_same_defaults_and_passes_each_argument_on(name: str, method: str) -> None:
+    def defaults(module: object) -> dict[str, object]:
+        parameters = inspect.signature(getattr(getattr(module, name), method)).parameters.values()
+        return {each.name: each.default for each in parameters if each.name != "self"}
+
+    assert defaults(blocking) == defaults(client)
+
+    consumer = getattr(blocking, name)("localhost", "t", group="g")
+    consumer._client = inner = mock.create_autospec(consumer._client)
+    consumer._run = lambda work, undo=None: asyncio.run(work)
+    given = {argument: number + 2 for number, argument in enumerate(defaults(client)) if argument != "handle"}
+    getattr(consumer, method)(*[print] * (method == "process"), **given)
+
+    call = getattr(inner, method).call_args
+    passed = dict(zip(defaults(client), call.args, strict=False)) | call.kwargs
+    assert {argument: passed[argument] for argument in given} == given
 
 
 def test_an_argument_with_another_librarys_name_gets_a_hint() -> None:

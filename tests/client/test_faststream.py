@@ -1,8 +1,10 @@
 import asyncio
 import random
+from unittest import mock
 
 import aiokafka
 import pytest
+from aiokafka.errors import ConsumerStoppedError, KafkaError
 from faststream import AckPolicy
 from faststream.exceptions import SetupError
 from faststream.kafka import KafkaRouter, Topic, TopicPartition
@@ -10,7 +12,7 @@ from faststream.kafka import TestKafkaBroker as InMemory
 from support.waiting import until
 
 from walrusmq import Admin
-from walrusmq.client import BrokerError, Producer
+from walrusmq.client import BrokerError, Closed, Producer, Record
 from walrusmq.faststream import WalrusBroker
 
 
@@ -211,3 +213,78 @@ async def test_a_handler_that_exceeds_max_poll_interval_ms_gives_its_partition_u
         await broker.publish("a", topic=topic)
         await until(lambda: seen)
     assert revoked == {(topic, 0)}
+
+
+@pytest.fixture
+def clients(monkeypatch: pytest.MonkeyPatch) -> mock.Mock:
+    """Stands for the three clients under a broker."""
+    clients = mock.Mock()
+    for name in ("Producer", "Consumer", "Admin"):
+        getattr(clients, name).return_value = mock.AsyncMock(pause=mock.Mock(), seek=mock.Mock())
+        monkeypatch.setattr(f"walrusmq.faststream.{name}", getattr(clients, name))
+    return clients
+
+
+async def driver_of(clients: mock.Mock, **options):
+    defaults = dict.fromkeys(["group_id", "rebalance_timeout_ms", "max_poll_records"])
+    defaults |= {"auto_offset_reset": "latest", "partition_assignment_strategy": [], "max_poll_interval_ms": 300_000}
+    driver = (await WalrusBroker("a:1", client_id="c", consumer_only=True)._connect())(**defaults | options)
+    driver.subscribe(["t"], pattern="x|y")
+    await driver.start()
+    return driver
+
+
+@pytest.mark.parametrize(("acks", "passed"), [(0, 0), (1, 1), (-1, "all")])
+async def test_a_brokers_options_reach_the_producer_and_the_admin_client(clients, acks, passed) -> None:
+    await WalrusBroker("a:1", client_id="c", acks=acks, linger_ms=7, request_timeout_ms=8)._connect()
+    connection = {"bootstrap_servers": ["a:1"], "client_id": "c", "request_timeout_ms": 8}
+    assert clients.Admin.call_args.kwargs == connection
+    assert clients.Producer.call_args.kwargs == connection | {"linger_ms": 7, "acks": passed}
+
+
+@pytest.mark.parametrize(
+    ("options", "passed"),
+    [
+        ({}, {}),
+        ({"max_poll_interval_ms": 9}, {"max_poll_interval_ms": 9, "rebalance_timeout_ms": 9}),
+        ({"rebalance_timeout_ms": 8, "group_id": "g"}, {"rebalance_timeout_ms": 8, "group": "g"}),
+        ({"enable_auto_commit": False, "session_timeout_ms": None}, {"enable_auto_commit": False}),
+    ],
+)
+async def test_a_subscribers_options_reach_its_consumer(clients, options, passed) -> None:
+    await driver_of(clients, **options)
+    usual = dict.fromkeys(["group", "rack", "unreachable_timeout_ms"]) | {"client_id": "c", "pattern": "(?:x|y).*"}
+    usual |= {"auto_offset_reset": "latest", "assignors": [], "rebalance_timeout_ms": 300_000}
+    assert clients.Consumer.call_args == mock.call(["a:1"], "t", request_timeout_ms=mock.ANY, **usual | passed)
+    assert not clients.Producer.called
+
+
+@pytest.mark.parametrize(
+    ("handled", "has_handler", "offset"), [([5], True, 4), ([4], False, 5), ([4, 5], True, 6), ([4, 5], False, None)]
+)
+async def test_a_stop_goes_back_to_the_first_record_that_was_not_handled(clients, handled, has_handler, offset) -> None:
+    driver, consumer, where = await driver_of(clients, max_poll_records=2), clients.Consumer.return_value, ("t", 0)
+    consumer.assignment, consumer.position = lambda: {where, ("t", 1)}, {where: 6}.get
+    consumer.getmany.return_value = {where: [Record(*where, at, 9, None, b"abc", (("h", None),)) for at in (4, 5)]}
+
+    first, _ = records = (await driver.getmany(7, None))[where]
+    assert consumer.getmany.call_args == mock.call(timeout_ms=7, max_records=2)
+    assert (first.serialized_key_size, first.serialized_value_size, first.headers) == (-1, 3, [("h", b"")])
+
+    for at in handled:
+        driver.mark_handled(records[at - 4], has_handler=has_handler)
+    await driver.stop()
+    assert consumer.mock_calls[-2 - bool(offset) :] == [
+        mock.call.pause(),
+        *[mock.call.seek(where, offset)] * bool(offset),
+        mock.call.close(),
+    ]
+
+
+@pytest.mark.parametrize(("error", "kind"), [(Closed("x"), ConsumerStoppedError), (BrokerError(29, "x"), KafkaError)])
+async def test_a_failed_read_raises_what_makes_faststream_stop_or_back_off(clients, error, kind) -> None:
+    driver = await driver_of(clients)
+    clients.Consumer.return_value.getone.side_effect = error
+    with pytest.raises(kind) as raised:
+        await driver.getone()
+    assert (type(raised.value), raised.value.__cause__) == (kind, error)

@@ -63,9 +63,8 @@ class Leaders(ScriptedCluster):
         self.delays_s["Fetch"] = 0 if parts else request.max_wait_ms / 1000
         partitions = [{"partition_index": at, "records": b""} | fields for at, fields in parts.items()]
         topics = [{"topic": "t", "topic_id": self.topic_id, "partitions": partitions}]
-        return response(
-            "Fetch", session_id=session_id, responses=topics, node_endpoints=[{"node_id": 2, "host": HOST, "port": 2}]
-        )
+        nodes = [{"node_id": 2, "host": HOST, "port": 2}] * any("current_leader" in part for part in partitions)
+        return response("Fetch", session_id=session_id, responses=topics, node_endpoints=nodes)
 
 
 @pytest.fixture

@@ -185,3 +185,32 @@ async def test_a_producer_that_is_dropped_logs_what_is_pending_and_what_has_fail
     with pytest.raises(BrokerError):
         await producer.close()
     assert (len(log.records[0]), caplog.record_tuples[-1]) == (2, failed)
+
+
+@pytest.mark.parametrize("name", ["key_serializer", "value_serializer"])
+@in_client_time
+async def test_a_serializer_gets_even_bytes_but_no_none(log, name):
+    async with Producer(ADDRESS, **{name: bytes.upper}) as producer:
+        for key, value in [(b"k", b"v"), (None, b"v"), (None, b"v"), (b"k", None)]:
+            await producer.enqueue("t", value, key)
+
+    key, value = (b"K", b"v") if name == "key_serializer" else (b"k", b"V")
+    assert [(each.key, each.value) for each in log.records[0]] == [
+        (key, value),
+        (None, value),
+        (None, value),
+        (key, None),
+    ]
+
+
+@pytest.mark.parametrize(("limit", "is_stored"), [("5000", False), ("9000", True), ("-1", True), ("0" * 11, True)])
+@in_client_time
+async def test_a_record_fails_after_a_hang_up_only_if_the_broker_shows_a_valid_limit_below_its_size(
+    log, limit, is_stored
+):
+    configs = [{"name": "other", "value": "1"}, {"name": "socket.request.max.bytes", "value": limit}]
+    log.script("Produce", hang_up, log.store)
+    log.answer("DescribeConfigs", response("DescribeConfigs", results=[{"configs": configs}]))
+    async with Producer(ADDRESS, compression_type=None) as producer:
+        await asyncio.gather(producer.send("t", bytes(6000)), return_exceptions=True)
+    assert len(log.records[0]) == is_stored

@@ -194,6 +194,7 @@ async def test_a_commit_is_unknown_only_if_an_attempt_may_have_taken_effect(
         ({}, {}, "abort_transaction", "abort abort", "done"),
         ({}, {"abort": [48]}, "abort_transaction", "abort commit", "ClientError: the transaction can't be aborted"),
         ({}, {"abort": [53]}, "abort_transaction", "abort", UNKNOWN),
+        ({}, {"abort": [0, 90], "init": [90]}, "abort_transaction", "abort abort init", FENCED),
         ({}, {}, "close", "abort abort", "done"),
         ({"finish_unknown_commits": True}, {}, "begin_transaction", "commit", "done"),
         ({"finish_unknown_commits": True}, {"commit": [53]}, "begin_transaction", "commit", UNKNOWN),
@@ -276,3 +277,11 @@ def test_options_must_fit_the_protocols_fields(options, is_valid):
     else:
         with pytest.raises(ValueError, match=r"must be|need"):
             Producer(**options)
+
+
+@in_client_time
+async def test_two_starts_at_once_do_not_fence_each_other(cluster):
+    producer = producer_of()
+    await asyncio.gather(producer.start(), producer.start())
+    await producer.close()
+    assert cluster.steps() == "init"

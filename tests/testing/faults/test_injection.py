@@ -14,11 +14,22 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.testing.faults import injection
 from walrusmq.testing.faults.aims import RequestFilter, api_of
+from walrusmq.testing.nodes.local_broker import LocalBroker
 from walrusmq.testing.state.contents import OWN_CLIENT_ID
 
 BATCH = encode_batch([Record(0, 0, None, b"v")])
 PARTS = ["a0", "a1", "b0", "b1"]
 ERROR = ErrorCode.POLICY_VIOLATION
+
+
+@pytest.fixture
+def broker():
+    broker = LocalBroker()
+    broker.start()
+    for name in "ab":
+        broker.create_topic(name, partitions=2)
+    yield broker
+    broker.stop()
 
 
 def topics(name, index, inner="partitions", **fields):
@@ -53,21 +64,18 @@ def outcomes(response):
 
 
 @pytest.mark.medium
-@pytest.mark.filterwarnings("ignore:.*has hit no request")
-def test_only_the_parts_that_a_fault_is_aimed_at_are_refused_and_the_others_are_served(walrus):
-    for name in "ab":
-        walrus.create_topic(name, partitions=2)
-    with blocking.Admin(walrus.bootstrap_servers) as admin:
+def test_only_the_parts_that_a_fault_is_aimed_at_are_refused_and_the_others_are_served(broker):
+    with blocking.Admin(broker.bootstrap_servers) as admin:
         admin.reset_group("g", {TopicPartition("a", 0): 0})  # this waits for the coordinator
 
     aims = [({}, PARTS), ({"topic": "a"}, PARTS[:2]), ({"topic": "c"}, []), ({"client_id": "other"}, [])]
     by_partition = [({"partition": 0}, ["a0", "b0"]), ({"topic": "b", "partition": 1}, ["b1"])]
     stored = dict.fromkeys(PARTS, 0)
 
-    with RawClient(walrus.bootstrap_servers) as client:
+    with RawClient(broker.bootstrap_servers) as client:
         for api in ("Produce", "Fetch", "ListOffsets", "OffsetCommit", "Metadata"):
             for aim, refused in aims + by_partition * (api != "Metadata"):
-                with walrus.fail(api, error=ERROR.name, **aim) as fault:
+                with broker.fail(api, error=ERROR.name, **aim) as fault:
                     for expected in (refused, []):
                         found = outcomes(client.ask(*asked(api)))
                         assert found == {part: ERROR * (part in expected) for part in PARTS}, (api, aim)
@@ -76,11 +84,11 @@ def test_only_the_parts_that_a_fault_is_aimed_at_are_refused_and_the_others_are_
                         }
                     assert fault.used == bool(refused)
 
-    written = [f"{name}{record.partition}" for name in "ab" for record in walrus.records(name)]
+    written = [f"{name}{record.partition}" for name in "ab" for record in broker.records(name)]
     assert {part: written.count(part) for part in PARTS} == stored
 
 
-def test_a_fault_hits_the_partitions_that_only_a_fetch_session_lists(walrus):
+def test_a_fault_hits_the_partitions_that_only_a_fetch_session_lists(broker):
     def codes(epoch, **fields):
         answer = client.ask(request("Fetch", session_id=session_id, session_epoch=epoch, **fields), 12)
         return [
@@ -89,29 +97,36 @@ def test_a_fault_hits_the_partitions_that_only_a_fetch_session_lists(walrus):
             for part in topic.partitions
         ]
 
-    for name in "ab":
-        walrus.create_topic(name, partitions=2)
-    with RawClient(walrus.bootstrap_servers) as client:
+    with RawClient(broker.bootstrap_servers) as client:
         first, version = asked("Fetch")
         first.session_epoch = 0
         session_id = client.ask(first, version).session_id
 
-        with walrus.fail("Fetch", error=ERROR.name, topic="b", partition=1, times=None):
+        with broker.fail("Fetch", error=ERROR.name, topic="b", partition=1, times=None):
             assert codes(1, max_wait_ms=600_000, min_bytes=1) == [("b", 1, ERROR)]
             assert codes(2, forgotten_topics_data=[{"topic": "b", "partitions": [1]}]) == []
 
 
+def test_a_topic_that_is_named_by_its_id_is_hit_too(broker):
+    with RawClient(broker.bootstrap_servers) as client:
+        ids = [topic.topic_id for topic in client.ask(asked("Metadata")[0], 12).topics]
+        listed = [{"topic_id": each, "partitions": [{}]} for each in ids]
+        session_id = client.ask(request("Fetch", session_epoch=0, topics=listed), 13).session_id
+
+        broker.fail("Fetch", error=ERROR.name, topic="b")
+        (topic,) = client.ask(request("Fetch", session_id=session_id, session_epoch=1), 13).responses
+        assert (topic.topic_id, [part.error_code for part in topic.partitions]) == (ids[1], [ERROR])
+
+
 @pytest.mark.parametrize(("after", "stored"), [("request", 0), ("append", 2)])
-def test_a_connection_is_dropped_before_or_after_its_request_is_served(walrus, after, stored):
-    for name in "ab":
-        walrus.create_topic(name, partitions=2)
+def test_a_connection_is_dropped_before_or_after_its_request_is_served(broker, after, stored):
     for api in ("Produce", "Fetch"):
-        fault = walrus.drop_connection(api, after=after, topic="a")
-        with RawClient(walrus.bootstrap_servers) as client, pytest.raises((ConnectionError, EOFError)):
+        fault = broker.drop_connection(api, after=after, topic="a")
+        with RawClient(broker.bootstrap_servers) as client, pytest.raises((ConnectionError, EOFError)):
             client.ask(*asked(api))
         assert repr(fault) == f"drop_connection({api!r}, after={after!r}, topic='a'), used 1 of 1 times"
 
-    assert len(walrus.records("b")) == stored
+    assert len(broker.records("b")) == stored
 
 
 def serve(plan, message, client_id="c"):
@@ -192,6 +207,7 @@ async def test_faults_take_their_turns_and_a_delay_ends_in_time_or_when_it_is_re
     with second:
         assert serve(plan, request("Heartbeat")) is injection.CLOSE_CONNECTION
     assert (first.is_unused, second.is_unused, serve(plan, request("Heartbeat"))) == (False, False, "served")
+    assert (first.is_due, second.is_due) == (False, False)
     assert repr(first) == "delay('Heartbeat', 2), used 3 of 3 times"
     assert repr(second).endswith("used 1 of any number of times")
 

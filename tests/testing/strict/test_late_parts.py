@@ -97,6 +97,18 @@ async def test_markers_are_held_until_their_producer_needs_them(notes, delays, c
     assert (sent, [note.kind for note in notes]) == ([sent_s], ["transactions"] * bool(sent_s))
 
 
+@pytest.mark.parametrize(("is_cancelled", "missing", "settled_s"), [(False, [1], 2), (True, [1], 0), (False, [], 0)])
+@in_client_time
+async def test_the_kit_waits_for_markers_that_are_still_on_their_way(notes, is_cancelled, missing, settled_s):
+    holds, markers = Holds(), Part(marker=Part(producer_id=7), is_cancelled=is_cancelled, unacknowledged=missing)
+    context = context_of(transaction_peers=lambda: Part(markers=markers))
+    end = request("EndTxn", transactional_id="x", producer_id=7)
+    LateMarkers(holds, {Delay.TRANSACTIONS})(lambda *_: markers.gate(markers, list), end, context)
+
+    await holds.settle_async()
+    assert elapsed_s() == pytest.approx(settled_s, abs=0.02)
+
+
 @pytest.mark.parametrize(
     ("event", "resumed_s"),
     [

@@ -9,7 +9,15 @@ from support.external.broker_script import TOPIC_ID, hang_up
 from support.external.plain_messages import plain, response
 from support.external.scripted_cluster import ADDRESS, ScriptedCluster
 
-from walrusmq.client import BrokerError, ClientError, ConnectError, Consumer, TopicPartition
+from walrusmq.client import (
+    BrokerError,
+    ClientError,
+    ConnectError,
+    Consumer,
+    Producer,
+    TopicPartition,
+    TransactionAborted,
+)
 from walrusmq.protocol.error_codes import ErrorCode as Code
 from walrusmq.protocol.messages.api_versions import FinalizedFeatureKey
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -49,6 +57,7 @@ class Coordinator(ScriptedCluster):
             "LeaveGroup": lambda _, code: {"error_code": code},
             "OffsetFetch": self._fetch_offsets,
             "OffsetCommit": self._commit,
+            "TxnOffsetCommit": self._commit,
             "Fetch": self._fetch,
         }.items():
             self.answers[api] = lambda request, api=api, answer=answer: self._answer(api, answer, request)
@@ -103,7 +112,8 @@ class Coordinator(ScriptedCluster):
     def _commit(self, request, code):
         (topic,) = request.topics
         parts = [{"partition_index": each.partition_index, "error_code": code} for each in topic.partitions]
-        return {"topics": [{"name": topic.name, "topic_id": topic.topic_id, "partitions": parts}]}
+        names = {name: getattr(topic, name) for name in ("name", "topic_id") if hasattr(topic, name)}
+        return {"topics": [names | {"partitions": parts}]}
 
     def _fetch(self, request, code):
         parts = [
@@ -356,6 +366,47 @@ async def test_a_refusal_after_the_join_ends_the_consumer(group):
         with pytest.raises(BrokerError, match="sending a heartbeat in group g: FENCED_INSTANCE_ID"):
             await consumer.getone()
         assert elapsed_s() == 2
+
+
+@pytest.mark.parametrize(
+    ("codes", "sent", "outcome", "next_offset"),
+    [
+        ([], 1, None, None),
+        ([Code.REBALANCE_IN_PROGRESS], 2, None, None),
+        ([Code.ILLEGAL_GENERATION], 1, TransactionAborted, 4),
+    ],
+)
+@in_client_time
+async def test_a_transaction_commits_as_the_member_and_an_abort_returns_its_records(
+    group, codes, sent, outcome, next_offset
+):
+    async def transact():
+        async with producer.transaction(consumer):
+            pass
+
+    group.leaders, group.target, group.end = [2], [0], 5
+    group.codes = {"TxnOffsetCommit": list(codes)}
+    for api in ("AddOffsetsToTxn", "EndTxn"):
+        group.answer(api, response(api))
+
+    async with (
+        group.consumer(enable_auto_commit=False) as consumer,
+        Producer(ADDRESS, transactional_id="x") as producer,
+    ):
+        await consumer.getone()
+        (error,) = await asyncio.gather(transact(), return_exceptions=True)
+        found = await consumer.getmany(timeout_ms=1500)
+
+    assert (error and type(error), [each[0].offset for each in found.values()]) == (
+        outcome,
+        [next_offset] * bool(outcome),
+    )
+    requests = [each.request for each in group.requests("TxnOffsetCommit")]
+    commits = [
+        (each.member_id, each.generation_id_or_member_epoch, each.topics[0].partitions[0].committed_offset)
+        for each in requests
+    ]
+    assert commits == [("m", 3, 5)] * sent
 
 
 @in_client_time
