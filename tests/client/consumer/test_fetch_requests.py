@@ -241,3 +241,107 @@ async def test_deleted_partitions_are_an_outage_only_if_no_other_is_left(cluster
         assert ("it was deleted" in str(outcome), elapsed_s() < 3) == (bool(error), bool(error))
         assert caplog.messages.count(f"{what} deleted: reading goes on if the topic is created again") == 1
         assert ("reading t-0 from the start" in caplog.text) == (not error)
+
+
+@in_client_time
+async def test_offsets_are_looked_up_for_the_partitions_that_a_call_names_or_for_all(cluster):
+    def positions():
+        return [consumer.position(each) for each in (T0, T1)]
+
+    cluster.leaders, cluster.ends = [1, 2], {0: 5000, 1: 6000}
+    async with Consumer(ADDRESS, "t") as consumer:
+        consumer.pause()
+        assert (await consumer.beginning_offsets([T1]), await consumer.end_offsets([T0])) == ({T1: 3}, {T0: 5000})
+        assert (positions(), await consumer.lag()) == ([3, 3], {T0: 4997, T1: 5997})
+
+        for seek, partitions, expected in [
+            (consumer.seek_to_end, [T1], [3, 6000]),
+            (consumer.seek_to_end, [], [5000, 6000]),
+            (consumer.seek_to_beginning, [T0], [3, 6000]),
+        ]:
+            await seek(*partitions)
+            assert positions() == expected
+
+        consumer.resume(T1)
+        assert (consumer.paused(), await consumer.getmany(timeout_ms=700), elapsed_s()) == ({T0}, {}, 0.7)
+    assert {each.request.isolation_level for each in cluster.requests("ListOffsets")} == {1}
+
+
+@pytest.mark.parametrize(
+    ("call", "kind", "text"),
+    [
+        (lambda it: it.assign([("t", 1)]), BrokerError, "t has 1 partition, numbered from 0"),
+        (lambda it: it.assign([("t", -1)]), BrokerError, "t has 1 partition, numbered from 0"),
+        (lambda it: it.seek(T1, 0), KeyError, "t-1 isn't assigned"),
+        (lambda it: it.seek(T0, -1), ValueError, "not -1"),
+        (lambda it: it.committed(T0), ValueError, "only groups have"),
+        (lambda it: it.commit(), ValueError, "only members of a group"),
+        (lambda it: it.getmany(max_records=0), ValueError, "max_records"),
+        (lambda it: it.batches(0), ValueError, "max_records"),
+        (lambda it: it.batches(max_bytes=1), ValueError, "needs max_wait_ms"),
+        (lambda it: anext(it.read(until="now")), ValueError, "not 'now'"),
+        (lambda it: it.process(asyncio.sleep, until="now"), ValueError, "not 'now'"),
+        (lambda it: it.process(asyncio.sleep, order="x"), ValueError, "order must be one of"),
+        (lambda it: it.process(asyncio.sleep, concurrency=0), ValueError, "concurrency must be"),
+        (lambda it: it.process(asyncio.sleep, retries=-1), ValueError, "retries at least"),
+        (lambda it: it.process(asyncio.sleep, stop_timeout_ms=-1), ValueError, "can't be negative"),
+    ],
+)
+@in_client_time
+async def test_a_call_that_cannot_work_is_refused_and_changes_nothing(cluster, call, kind, text):
+    async with Consumer(ADDRESS, "t") as consumer:
+        with pytest.raises(kind, match=text):
+            await call(consumer)
+        assert (consumer.assignment(), consumer.position(T0)) == ({T0}, 3)
+
+
+@pytest.mark.parametrize(("chosen", "assigned"), [(None, {T0: 5, T1: 3}), ([T0], {T0: 5})])
+@in_client_time
+async def test_a_new_partition_is_read_from_its_start_unless_the_program_has_chosen_its_own(cluster, chosen, assigned):
+    cluster.ends = {0: 5, 1: 7}
+    async with Consumer(ADDRESS, "t", auto_offset_reset="latest") as consumer:
+        if chosen:
+            await consumer.assign(chosen)
+        cluster.leaders = [1, 1]
+        await asyncio.sleep(31)
+        assert {each: consumer.position(each) for each in consumer.assignment()} == assigned
+
+    creating = [each.at_s for each in cluster.requests("Metadata") if each.request.allow_auto_topic_creation]
+    assert set(creating) == {0}
+
+
+@pytest.mark.parametrize(("others", "period_s"), [(0, 1), (399, 2)])
+@in_client_time
+async def test_a_pattern_lists_a_large_cluster_less_often_and_drops_a_topic_after_ten_seconds(
+    cluster, others, period_s
+):
+    def describe(request):
+        request.topics = request.topics if request.topics is not None else [None] * (elapsed_s() < 0.5)
+        answer = usual(request)
+        if is_listing := None in request.topics or not request.topics:
+            listed.append(elapsed_s())
+        extra = [{"name": "tt", "partitions": [{}] * (others + (elapsed_s() > 0))}, {"name": "i", "is_internal": True}]
+        answer.topics += response("Metadata", topics=extra * is_listing).topics
+        return answer
+
+    listed, usual = [], cluster.answers["Metadata"]
+    cluster.answers["Metadata"] = describe
+    async with Consumer(ADDRESS, pattern="t|i") as consumer:
+        for pause_s, assigned in [(9.9, {T0}), (0.2, set())]:
+            await asyncio.sleep(pause_s)
+            assert consumer.assignment() == assigned
+
+    assert sorted(set(listed)) == list(range(0, 11, period_s))
+
+
+@in_client_time
+async def test_a_read_to_the_end_waits_for_a_missing_leader_and_leaves_later_and_paused_records(cluster):
+    cluster.leaders, cluster.ends = [1, 2, 1], {0: 5, 1: 4, 2: 9}
+    async with Consumer(ADDRESS, "t") as consumer:
+        consumer.pause(TopicPartition("t", 2))
+        cluster.leaders = [1, -1, 1]
+        later(0.001, cluster.ends.update, {0: 9})
+        later(1, setattr, cluster, "leaders", [1, 2, 1])
+
+        found = [(each.partition, each.offset) async for each in consumer.read(until="end")]
+        assert (sorted(found), 1 <= elapsed_s() < 2.1) == ([(0, 3), (0, 4), (1, 3)], True)

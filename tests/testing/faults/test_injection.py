@@ -113,9 +113,10 @@ def test_a_topic_that_is_named_by_its_id_is_hit_too(broker):
         listed = [{"topic_id": each, "partitions": [{}]} for each in ids]
         session_id = client.ask(request("Fetch", session_epoch=0, topics=listed), 13).session_id
 
-        broker.fail("Fetch", error=ERROR.name, topic="b")
-        (topic,) = client.ask(request("Fetch", session_id=session_id, session_epoch=1), 13).responses
-        assert (topic.topic_id, [part.error_code for part in topic.partitions]) == (ids[1], [ERROR])
+        broker.fail("Fetch", error=ERROR.name, topic="b", times=2)
+        for fields in ({"session_id": session_id, "session_epoch": 1}, {"topics": listed[1:]}):
+            (topic,) = client.ask(request("Fetch", **fields), 13).responses
+            assert (topic.topic_id, [part.error_code for part in topic.partitions]) == (ids[1], [ERROR])
 
 
 @pytest.mark.parametrize(("after", "stored"), [("request", 0), ("append", 2)])

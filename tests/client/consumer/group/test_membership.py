@@ -1,6 +1,7 @@
 """What a member asks its coordinator in each protocol, when it does, and what its listeners hear. In virtual time."""
 
 import asyncio
+from contextlib import suppress
 from itertools import groupby
 
 import pytest
@@ -417,3 +418,71 @@ async def test_new_partitions_are_noticed_within_thirty_seconds_and_a_lower_coun
             group.leaders = leaders
             await asyncio.sleep(31)
         assert (group.heard[1:], group.times_s("JoinGroup")) == ([(30, "assigned", [2])], [0, 30])
+
+
+def commits(group):
+    return [
+        part.committed_offset for each in group.requests("OffsetCommit") for part in each.request.topics[0].partitions
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "end", "is_committed", "is_warned"),
+    [
+        ({}, "quietly", False, True),
+        ({}, "commit", True, False),
+        ({}, "error", False, False),
+        ({"commit_last_record": True}, "quietly", True, False),
+        ({"commit_last_record": True}, "error", False, False),
+        ({"enable_auto_commit": False}, "quietly", False, False),
+    ],
+)
+@in_client_time
+async def test_a_close_commits_the_last_record_only_if_the_program_has_said_so(
+    group, caplog, options, end, is_committed, is_warned
+):
+    group.target, group.leaders, group.end = [0], [2], 5
+    with suppress(ZeroDivisionError):
+        async with group.consumer(**options) as consumer:
+            assert await consumer.committed(TopicPartition("t", 0)) == (await consumer.getone()).offset == 4
+            with pytest.raises(ValueError, match="the group assigns"):
+                await consumer.assign([])
+
+            if end == "commit":
+                await consumer.commit()
+            elif end == "error":
+                raise ZeroDivisionError
+
+    assert (5 in commits(group)) == is_committed
+    assert [line[:42] for line in caplog.messages] == ["group g will get t-0 from offset 4 again: "] * is_warned
+
+
+@pytest.mark.parametrize(("busy_s", "revoked_s"), [(0, 1), (2, 2.5), (99, 4)])
+@in_client_time
+async def test_a_revocation_waits_for_the_record_in_progress_until_the_rebalance_timeout(
+    group, caplog, busy_s, revoked_s
+):
+    group.target, group.leaders, group.end = [0], [2], 5
+    async with group.consumer(rebalance_timeout_ms=3000) as consumer:
+        await consumer.getone()
+        group.target = []
+        await asyncio.sleep(min(busy_s, 5))
+        await consumer.getmany(timeout_ms=2000)
+
+    assert (group.heard[1:], 5 in commits(group)) == ([(revoked_s, "revoked", [0])], busy_s < 99)
+    assert ("records of t-0 have been in progress for 3 s" in caplog.text) == (busy_s == 99)
+
+
+@pytest.mark.parametrize(("is_read", "cause"), [(True, ""), (False, "the program doesn't read")])
+@in_client_time
+async def test_a_partition_that_is_held_up_is_named_early_once_and_then_seldom(group, caplog, is_read, cause):
+    group.target, group.leaders, group.end, group.interval_ms = [0], [2], 5, 99_000
+    group.delays_s["Fetch"] = 8
+    async with group.consumer(heartbeat_interval_ms=99_000, enable_auto_commit=False) as consumer:
+        if is_read:
+            await consumer.getone()
+        await asyncio.sleep(370)
+
+    starts = [f"t-0 has been held up at offset 4 for {at_s} s: {cause}" for at_s in (60, 360)]
+    lines = [line for line in caplog.messages if "held up" in line]
+    assert [line[: len(start)] for line, start in zip(lines, starts, strict=True)] == starts
