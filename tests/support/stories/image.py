@@ -1,0 +1,53 @@
+"""Loads settings as a node in the container image would, in a folder of the story's and without any look-up."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.kafka_images.settings import image, protection, quorum, redpanda_start, zookeeper
+
+SHOWN = ("http.listen", "internal.listen", "join", "join.or.found", "ssl.client.auth")
+OTHERS_PREFIXES = ("WALRUS_", "_WALRUS_", "REDPANDA_", "RP_")
+
+
+class Image:
+    """``hosts`` holds the names that resolve. Only ``me`` is this machine's."""
+
+    def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
+        self.hosts: set[str] = set()
+        self._file = folder / "walrusmq.toml"
+
+        (folder / "mounts").write_text(f"1 1 0:1 / {folder}/data rw - ext4 /dev/sda rw\n")
+        patch.setattr(image, "DATA_FOLDER", f"{folder}/data")
+        patch.setattr(image, "KAFKA_FOLDERS", ())
+        patch.setattr(image, "KAFKA_FILES", (f"{folder}/server.properties", f"{folder}/bitnami/server.properties"))
+        patch.setattr(redpanda_start, "FILES", (f"{folder}/redpanda.yaml",))
+        patch.setattr(image, "SCRIPTS_FOLDER", f"{folder}/scripts")
+        patch.setattr(image, "MOUNTS", f"{folder}/mounts")
+        patch.setattr(protection, "BITNAMI_FOLDERS", (str(folder),))
+        patch.setattr(zookeeper, "_exists", lambda host: host in self.hosts)
+        for module in (quorum, redpanda_start):
+            patch.setattr(module, "is_own_host", lambda host: host == "me")
+
+    def load(self, variables: str, toml: str = "") -> Settings:
+        """``variables`` are as in a shell. ``KAFKA_`` goes before each name that has none of `OTHERS_PREFIXES`."""
+        pairs = (word.split("=", 1) for word in shlex.split(variables))
+        environ = {name if name.startswith(OTHERS_PREFIXES) else f"KAFKA_{name}": text for name, text in pairs}
+        self._file.write_text(toml)
+        return Settings.load({}, {"WALRUS_IN_IMAGE": "true", **environ}, str(self._file) if toml else None)
+
+    def show(self, variables: str, toml: str = "") -> list[str]:
+        """Where the node would listen and whom it would join, then its warnings. Or why it refuses to start."""
+        try:
+            settings = self.load(variables, toml)
+        except SettingError as error:
+            return [f"refused: {error}"]
+
+        facts = [f"{each.name} {each.address} as {each.advertised}" for each in settings.client_listeners]
+        facts += [f"{name}={settings.text(name)}" for name in SHOWN if settings.is_given(name)]
+        warnings = [line for _, line in settings.notes if not line.startswith("Kafka's settings")]
+        return ["; ".join(facts), *warnings]
