@@ -146,9 +146,9 @@ async def test_segments_that_the_metadata_lacks_keep_their_offsets_and_epochs(be
 
 async def test_only_later_generations_are_recorded(bench):
     folder = Folder(bench, 2)
-    folder.gathered, folder.compacted = [2], [2, 3]
+    folder.gathered, folder.compacted = [2, 2], [1, 3]
 
-    assert await folder.start() == ["look", recorded(3, 100)]
+    assert await folder.start() == ["look", recorded(4, 100)]
     assert [command.generation for command in bench.proposed] == [2, 3]
 
 

@@ -1,0 +1,449 @@
+"""The single rules behind the plans: room on disks, pools, heirs, next members, new partitions and the survey."""
+
+from collections import Counter
+
+import pytest
+from support.metadata.image_commands import topic_id
+
+from walrusmq.broker.metadata.commands import MarkLeaving, NewPartition
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.placement import relief
+from walrusmq.broker.placement.disks import Disk, Disks
+from walrusmq.broker.placement.holdings import Holdings, fixed_partitions
+from walrusmq.broker.placement.layout import layout_of
+from walrusmq.broker.placement.members import Change, new_assignment, wanted_change, wanted_members, with_replicas
+from walrusmq.broker.placement.new_partitions import (
+    checked_nodes,
+    checked_replicas,
+    new_partition,
+    places_of_more_partitions,
+    places_of_new_topic,
+)
+from walrusmq.broker.placement.pools import collect_pools
+from walrusmq.broker.placement.relief import plan_inheritance, plan_relief
+from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, is_uneven, size_classes
+from walrusmq.broker.placement.survey import survey
+from walrusmq.broker.settings.topic_configs import log_config
+from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
+from walrusmq.protocol.features import Feature
+from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.timing.time_slicer import run_to_end
+from walrusmq.segments.rollover_reason import RolloverReason
+
+GB = 1 << 30
+COMPACTED, PINNED = {"cleanup_policy": "compact"}, {"walrus_rotation": "off"}
+
+
+def disk(used, held=None):
+    """In hundredths of its size, which are gigabytes."""
+    return Disk(DiskSpace(total_bytes=100 * GB, free_bytes=int((100 - used) * GB)), int((held or used) * GB))
+
+
+def disks(*used):
+    return Disks({node_id: disk(each) for node_id, each in enumerate(used, 1)}, open_bytes={})
+
+
+def create(bench, name, *nodes, partitions=1, is_automatic=True, sealed=(), **configs):
+    """``sealed`` has the holders and the size of each segment of the first partition."""
+    topic = bench.create(name, *nodes, partitions=partitions, **configs)
+    for holders, size_bytes in sealed:
+        bench.roll(name, *holders, entries=0)
+        bench.roll(name, *nodes, size_bytes=size_bytes)
+    for partition in topic.partitions:
+        partition.is_automatic = is_automatic
+    return topic.partitions[0]
+
+
+def config_of(bench):
+    return lambda topic: log_config(topic.configs, bench.parts.settings)
+
+
+def change_nodes(bench, changes):
+    """Each word is a node's id and its fate: dead, stopping, leaving or draining."""
+    for word in changes.split():
+        node_id, fate = int(word[0]), word[1:]
+        if fate == "leaving":
+            bench.apply(MarkLeaving(node_id=node_id, is_leaving=True))
+        else:
+            {"dead": bench.kill, "stopping": bench.mark_stopping, "draining": bench.mark_draining}[fate](node_id)
+
+
+@pytest.mark.parametrize(
+    ("used", "held", "room_gb", "fills", "relieves"),
+    [
+        (10.5, None, 59, False, False),
+        (69.5, None, 0, False, False),
+        (74.9, None, 0, False, False),
+        (75.1, None, 0, False, True),
+        (79.9, None, 0, False, True),
+        (80.1, None, 0, True, True),
+        (80.1, 30.2, 0, True, True),
+        (99, None, None, True, True),
+    ],
+)
+def test_a_disk_takes_data_up_to_70_percent_and_gives_it_up_from_80_to_75(used, held, room_gb, fills, relieves):
+    reports = Disks({1: disk(used, held)})
+    assert max((size for size in range(100) if reports.has_room(1, size * GB)), default=None) == room_gb
+    assert (reports.filling(), reports.filling([1])) == ({1} if fills else set(), {1} if relieves else set())
+    assert (reports.is_relieved(1), reports.has_room(2, 500 * GB)) == (not relieves, True)
+
+
+def test_a_disk_that_others_fill_is_judged_only_by_its_free_bytes_and_what_leaves_makes_no_room():
+    reports = Disks({1: disk(80.1, 30), 2: disk(60), 3: disk(60)})
+    assert (reports.filling([1]), reports.has_room(1, GB), reports.has_room(1, 20 * GB)) == (set(), True, False)
+
+    reports.move([2, 3, 9], [1, 3, 8], 5 * GB)
+    shares = [(each.peak_share(), each.final_share) for each in reports.by_node.values()]
+    assert shares == [pytest.approx(each) for each in [(0.851, 0.851), (0.6, 0.55), (0.6, 0.6)]]
+
+
+@pytest.mark.parametrize(
+    ("used", "candidates", "taker"),
+    [((20, 10), [2, 3, 4, 5, 6], 5), ((10, 20), [4, 5], 4), ((65.5, 64.5), [4, 5], 5), ((65.5, 99), [3, 4, 5], None)],
+)
+def test_a_replica_goes_to_the_emptiest_disk_that_keeps_its_racks(bench, used, candidates, taker):
+    layout = layout_of(bench.build(6, racks="abbacc").image)
+    assert disks(90, 0, 0, *used).taker(layout, (1, 2), 1, 5 * GB, candidates) == taker
+
+
+def test_an_assignment_counts_only_its_last_plan():
+    partition, reports = Assignment(b"", 0, (1, 2), (1, 2), size_bytes=10, leader_bytes=3), disks(1, 1, 1, 1)
+    for nodes, moves, copied_bytes, arriving, leaving in [
+        ((3, 4), True, 23, [0, 0, 13, 10], [13, 10, 0, 0]),
+        ((2, 1), True, 3, [0, 3, 0, 0], [3, 0, 0, 0]),
+        ((1, 3), True, 10, [0, 0, 10, 0], [0, 10, 0, 0]),
+        ([1, 2], False, 0, [0] * 4, [0] * 4),
+    ]:
+        partition.plan(nodes, reports)
+        assert (partition.moves, partition.copied_bytes) == (moves, copied_bytes)
+        assert [each.arriving_bytes for each in reports.by_node.values()] == arriving
+        assert [each.leaving_bytes for each in reports.by_node.values()] == leaving
+
+
+def test_size_classes_span_a_factor_of_four_and_all_small_partitions_share_one():
+    sizes = [0, 1, SMALL_BYTES, SMALL_BYTES + 1, GB // 4 - 1, GB // 4, GB]
+    partitions = [Assignment(b"", at, (), (), size // 2, size - size // 2) for at, size in enumerate(sizes)]
+
+    def classes(some):
+        return [[each.index for each in size_class] for size_class in run_to_end(size_classes(some))]
+
+    assert classes(partitions) == [[5, 6], [4], [2, 3], [0, 1]]
+    assert classes(partitions[:3]) == [[0, 1, 2]]
+
+
+@pytest.mark.parametrize(("counts", "is_off"), [((3, 0), False), ((4, 0), True), ((110, 90), False), ((89, 111), True)])
+def test_a_node_is_off_its_share_by_more_than_one_and_a_half_partitions_and_a_tenth(bench, counts, is_off):
+    assert is_uneven(layout_of(bench.build(2).image), Counter({(1,): counts[0], (2,): counts[1]})) == is_off
+
+
+def pools_of(bench, reports, kept=()):
+    return run_to_end(collect_pools(bench.image, bench.parts.settings, reports, kept))
+
+
+@pytest.mark.parametrize(
+    ("level", "pooled"),
+    [
+        (Feature.BALANCED_PLACEMENT.level, {"rotating": [1, 2], "compacted": [3], OFFSETS_TOPIC: [6]}),
+        (Feature.BALANCED_PLACEMENT.level - 1, {"rotating": [1, 2], OFFSETS_TOPIC: [6]}),
+        (Feature.REPLICATION.level - 1, {"rotating": [1, 2]}),
+    ],
+)
+def test_which_partitions_the_balancer_may_move(bench, level, pooled):
+    bench.build(level=level)
+    for number, (is_automatic, configs) in enumerate([(1, {}), (0, {}), (1, COMPACTED), (0, COMPACTED), (1, PINNED)]):
+        create(bench, f"t{number}", 1, is_automatic=is_automatic, **configs)
+    create(bench, OFFSETS_TOPIC, 1)
+    create(bench, "reassigned", 2).former_assigned = (3,)
+
+    pools = pools_of(bench, disks()).by_name
+    assert {name: [each.topic_id[-1] for each in pool] for name, pool in pools.items()} == pooled
+    assert [key[0][-1] for key in run_to_end(fixed_partitions(bench.image, bench.parts.settings, 1))] == [3, 4, 5, 6]
+
+
+@pytest.mark.parametrize(
+    ("changes", "reporting", "stuck"),
+    [("", 4, ""), ("", 0, "c"), ("1draining", 4, "rc"), ("2dead", 4, "c"), ("4dead", 4, "")],
+)
+def test_a_pool_knows_what_a_move_costs_and_what_is_under_way(bench, changes, reporting, stuck):
+    bench.build(4)
+    create(bench, "r", 1, 2, sealed=[((3, 4), 1000)])
+    create(bench, "c", 1, 2, sealed=[((1, 2), 100), ((1, 3), 20)], **COMPACTED)
+    change_nodes(bench, changes)
+    reports = disks(*[10] * reporting)
+    reports.open_bytes = {(topic_id(1), 0): 5, (topic_id(2), 0): 7}
+
+    pools = pools_of(bench, reports, {(topic_id(1), 0)})
+
+    copying = frozenset() if changes == "2dead" else frozenset({2})
+    assert list(pools) == [
+        Assignment(topic_id(1), 0, (1, 2), (1, 2), 0, 0, 5, is_stuck="r" in stuck, keeps_leader=True),
+        Assignment(topic_id(2), 0, (1, 2), (1, 2), 128, 0, 7, copying, is_stuck="c" in stuck),
+    ]
+    assert pools.moving_bytes == 20 * len(copying)
+    if reporting:
+        assert (reports.by_node[2].arriving_bytes, reports.by_node[3].leaving_bytes) == (pools.moving_bytes,) * 2
+
+
+@pytest.mark.parametrize(
+    ("changes", "limits", "moved"),
+    [
+        ("", {}, [(8, 3), (4, 4), (2, 3)]),
+        ("", {"MAX_REPLICA_MOVES": 2}, [(8, 3), (4, 4)]),
+        ("", {"MAX_REPLICA_BYTES": 2 * GB}, [(8, 3)]),
+        ("2dead", {}, [(8, 3), (2, 4)]),
+    ],
+)
+def test_the_newest_sealed_segments_leave_a_filling_disk_until_it_is_relieved(
+    bench, monkeypatch, changes, limits, moved
+):
+    for name, value in ({"MAX_REPLICA_BYTES": 99 * GB} | limits).items():
+        monkeypatch.setattr(relief, name, value)
+    segments = [((1,), 2 * GB), ((1, 2), 2 * GB), ((2,), 2 * GB), ((1,), 2 * GB)]
+    create(bench.build(4), "r", 2, sealed=segments)
+    change_nodes(bench, changes)
+    reports = disks(80.5, 60, 10, 11)
+
+    moves = run_to_end(plan_relief(bench.image, pools_of(bench, reports), reports, {1}, {1, 3, 4}))
+
+    assert moves == [(topic_id(1), 0, segment_id, 2 * GB, 1, target, False) for segment_id, target in moved]
+
+
+@pytest.mark.parametrize(("kept", "planned"), [((), [1, 3, 3, 1, 2]), ((3,), [3, 3, 1, 1, 2])])
+def test_the_largest_partitions_leave_a_disk_that_has_no_sealed_segments_to_give(bench, kept, planned):
+    bench.build()
+    for name, node_id, size_gb in [("a", 1, 3), ("b", 1, 4), ("c", 1, 5), ("empty", 1, 0), ("other", 2, 9)]:
+        create(bench, name, node_id, sealed=[((node_id,), size_gb * GB)] * bool(size_gb), **COMPACTED)
+    reports = disks(81, 50, 10)
+    pools = pools_of(bench, reports, {(topic_id(number), 0) for number in kept})
+
+    assert run_to_end(plan_relief(bench.image, pools, reports, {1}, {1, 2, 3})) == []
+    assert [partition.planned[0] for partition in pools] == planned
+
+
+@pytest.mark.parametrize(
+    ("racks", "holders", "changes", "heir_used", "moved"),
+    [
+        ("", [1, 2, 2, 1, 1, 2], "", 0, [(12, 2), (10, 1)]),
+        ("aba", [1, 1, 1, 1, 2, 2], "", 0, [(8, 1), (6, 1)]),
+        ("", [1, 1, 2, 1, 1, 2], "2leaving", 0, [(10, 1), (8, 1)]),
+        ("", [1, 2, 2, 1, 1, 2], "", 69.5, []),
+    ],
+)
+def test_a_replacement_node_is_brought_level_with_its_rack(bench, racks, holders, changes, heir_used, moved):
+    create(bench.build(racks=racks), "r", 1, sealed=[((node_id,), GB) for node_id in holders])
+    change_nodes(bench, changes)
+    reports = disks(10, 10, heir_used)
+
+    moves = run_to_end(plan_inheritance(bench.image, pools_of(bench, reports), reports, 3))
+
+    assert moves == [(topic_id(1), 0, segment_id, GB, source, 3, True) for segment_id, source in moved]
+    assert reports.by_node[3].arriving_bytes == GB * len(moved)
+    assert run_to_end(plan_inheritance(bench.image, pools_of(bench, reports), reports, 9)) is None
+
+
+def holdings_of(bench, reports):
+    holdings = Holdings(bench.parts.settings, reports)
+    run_to_end(holdings.count(bench.image))
+    return holdings
+
+
+def test_the_emptiest_nodes_with_room_come_first(bench):
+    bench.build(6)
+    create(bench, "r", 1, partitions=3, sealed=[((2,), 30)])
+    create(bench, "c", 3, sealed=[((2,), 20)], **COMPACTED)
+    create(bench, "open", 4, partitions=2)
+    reports = disks(1, 1, 1, 1, 99, 98)
+    reports.open_bytes = {(topic_id(3), 1): 25}
+    holdings = holdings_of(bench, reports)
+
+    assert [holdings.emptiest_first(range(1, 7), size) for size in (1, 0)] == [[1, 3, 4, 2, 6, 5], [2, 3, 4, 1, 6, 5]]
+    holdings.add([1], 70 * GB)
+    assert holdings.emptiest_first(range(1, 7), 1) == [3, 4, 2, 1, 6, 5]
+
+
+@pytest.mark.parametrize(
+    ("configs", "racks", "changes", "stand_in_bytes", "assigned"),
+    [
+        (COMPACTED, "", "", 0, [[2, 4], [2, 3]]),
+        (PINNED, "", "", 0, [[4, 2], [3, 2]]),
+        (COMPACTED, "", "", 100, [[2, 4], [2, 3]]),
+        (COMPACTED, "", "", 101, [[2, 3], [2, 4]]),
+        (COMPACTED, "abab", "", 0, [[2, 3], [2, 3]]),
+        (COMPACTED, "abab", "3dead", 0, [None, None]),
+        (COMPACTED, "", "3dead 4draining", 0, [None, None]),
+    ],
+)
+def test_who_inherits_a_leaving_nodes_partitions(bench, configs, racks, changes, stand_in_bytes, assigned):
+    bench.build(4, racks=racks)
+    create(bench, "a", 1, 2, sealed=[((1, 2), 100), ((2, 3), stand_in_bytes)], **configs)
+    create(bench, "b", 1, 2, sealed=[((1, 2), 100)], **configs)
+    create(bench, "load", 3, sealed=[((3,), 50)])
+    change_nodes(bench, changes)
+    holdings = holdings_of(bench, disks())
+
+    commands = [holdings.hand_over(bench.image, (topic_id(number), 0), 1) for number in (1, 2, 3, 9)]
+
+    assert [command and command.assigned for command in commands] == [*assigned, None, None]
+
+
+@pytest.mark.parametrize(
+    ("changes", "options", "members"),
+    [
+        ("", {}, [2, 3, 4]),
+        ("", {"preferred": [5, 2, 1, 3]}, [2, 5, 1]),
+        ("", {"present": [1]}, [2, 1, 3]),
+        ("3dead 4stopping", {"preferred": [3, 4]}, [2, 5, 1]),
+        ("3draining", {"passed_over": [4], "preferred": [3, 4]}, [2, 5, 1]),
+        ("3draining 4leaving 5dead", {}, [2, 1, 3]),
+        ("1dead 3dead 4dead", {}, [2, 5]),
+    ],
+)
+def test_the_members_of_a_next_segment(bench, changes, options, members):
+    change_nodes(bench.build(5), changes)
+    assert wanted_members(bench.image, 2, 3, **options) == members
+
+
+@pytest.mark.parametrize(
+    ("members", "changes", "unproven", "configs", "change"),
+    [
+        ([1, 2, 3], "", [2], {}, None),
+        ([1, 2, 3], "2restarts", [], {}, ("REPLICA_LOST", None)),
+        ([1], "", [2, 3, 4], {"min_insync_replicas": "2"}, ("REPLICA_GAINED", None)),
+        ([1], "1stopping", [], {"min_insync_replicas": "2"}, None),
+        ([1, 2], "", [3], {}, ("REPLICA_GAINED", None)),
+        ([1, 2], "", [3, 4], {}, None),
+        ([1, 2], "2stopping", [3, 4], {"min_insync_replicas": "2"}, ("REPLICA_GAINED", None)),
+        ([1, 2, 4], "", [], {}, ("REASSIGNED", None)),
+        ([1, 2, 4], "", [3], {}, None),
+        ([1, 2], "2stopping 3dead 4dead", [], {"min_insync_replicas": "2"}, None),
+        ([1, 2, 3], "1leaving", [], {}, ("LEAVING", None)),
+        ([4, 2, 3], "1draining", [], {}, ("REASSIGNED", 2)),
+        ([1, 2, 3], "unsynced", [], {}, ("REASSIGNED", None)),
+    ],
+)
+def test_why_an_open_segment_is_sealed(bench, members, changes, unproven, configs, change):
+    partition = create(bench.build(4), "t", 1, 2, 3, **configs)
+    bench.roll("t", *members, next_is_synced=len(members) > 1 and changes != "unsynced")
+    partition.assigned = (1, 2, 3)
+    if changes == "2restarts":
+        bench.register(2)
+    elif changes != "unsynced":
+        change_nodes(bench, changes)
+
+    found = wanted_change(bench.image, partition, config_of(bench)(bench.image.topic("t")), set(unproven))
+
+    assert (found and (found.reason.name, found.next_leader)) == change
+    assert bool(found and found.needs_another_leader) == (change in [("LEAVING", None), ("REASSIGNED", 2)])
+
+
+@pytest.mark.parametrize(
+    ("change", "leader", "rotates", "assigned"),
+    [
+        (Change(RolloverReason.REASSIGNED, 4, [4, 9, 4, 1, 2]), 4, True, [4, 1]),
+        (Change(RolloverReason.REASSIGNED, 4, [4, 1]), 3, True, [3, 4]),
+        (Change(RolloverReason.ENTRIES), 3, False, []),
+        (Change(RolloverReason.MANUAL), 3, False, [3, 1]),
+        (Change(RolloverReason.MANUAL), 2, False, [2, 1]),
+        (Change(RolloverReason.MANUAL), 1, False, []),
+    ],
+)
+def test_the_assignment_after_a_rollover(bench, change, leader, rotates, assigned):
+    partition = create(bench.build(4), "t", 1, 2)
+    assert new_assignment(bench.image, partition, change, leader, rotates=rotates, draw=0) == assigned
+
+
+@pytest.mark.parametrize(("changes", "factor", "assigned"), [("", 3, []), ("", 2, [3, 1]), ("3dead", 1, [1])])
+def test_fewer_replicas_stay_on_the_live_members(bench, changes, factor, assigned):
+    create(bench.build(), "t", 1, 2, 3)
+    bench.roll("t", 3, 1, 2)
+    change_nodes(bench, changes)
+    command = with_replicas(bench.image, topic_id(1), 0, factor)
+    assert (command.copies, command.assigned) == (factor, assigned)
+
+
+@pytest.mark.parametrize(
+    ("changes", "led", "leaders", "more"),
+    [
+        ("", {1: 1, 3: 1}, [2, 3, 1, 2], [3, 1]),
+        ("", {2: 1}, [3, 1, 2, 3], [3, 1]),
+        ("2draining", {3: 1}, [1, 3, 1, 3], [3, 1]),
+        ("1draining 2draining 3dead", {1: 1}, [2, 1, 2, 1], [1, 2]),
+    ],
+)
+def test_new_partitions_go_round_the_willing_nodes_from_the_idlest(bench, changes, led, leaders, more):
+    topic = bench.build().create("t", 2)
+    change_nodes(bench, changes)
+    counts = Counter(led)
+
+    placed = run_to_end(places_of_new_topic(bench.image, counts, (1).to_bytes(4) + bytes(12), 1, 4))
+
+    assert ([each.assigned for each in placed], counts) == (
+        [[each] for each in leaders],
+        Counter(led) + Counter(leaders),
+    )
+    assert [each.assigned[0] for each in run_to_end(places_of_more_partitions(bench.image, topic, 2))] == more
+
+
+def test_requested_replicas_and_nodes_are_checked_and_only_live_ones_write_first(bench):
+    image, settings = (
+        bench.build(level=Feature.REPLICATION.level - 1, allow_fewer_replicas=False).image,
+        bench.parts.settings,
+    )
+    assert (checked_replicas(image, settings, 1), checked_nodes((3,), image)) == (1, [3])
+    for factor, why in [(2, "copies need"), (3, "copies need"), (4, "only 3 broker")]:
+        with pytest.raises(InvalidReplicationFactor, match=why):
+            checked_replicas(image, settings, factor)
+    for nodes, why in [
+        ([], "empty"),
+        ([1, 2, 2], "broker 2 more than once"),
+        ([1, 7], "broker 7, but"),
+        ([1, 2], "Several"),
+    ]:
+        with pytest.raises(InvalidReplicaAssignment, match=why):
+            checked_nodes(nodes, image)
+
+    for node_id, members in [(3, []), (1, [2]), (2, [1])]:
+        bench.kill(node_id)
+        assert new_partition(image, [1, 2]) == NewPartition(assigned=[1, 2], members=members)
+    with pytest.raises(InvalidReplicationFactor, match="no node of the cluster is live"):
+        run_to_end(places_of_new_topic(image, Counter(), topic_id(1), 1, 1))
+
+
+def test_a_survey_finds_crowded_topics_stand_ins_and_what_is_to_move(bench):
+    bench.build(4, racks="aabb")
+    create(bench, "rotating", 1, 2, sealed=[((3, 4), 100), ((1, 3), 1000), ((1,), 1000)], min_insync_replicas="2")
+    create(bench, "pinned", 3, 4, **PINNED)
+    create(bench, "by hand", 1, 2, is_automatic=False, **COMPACTED)
+    create(bench, "automatic", 1, 2, **COMPACTED)
+    create(bench, "moved", 1, 3, sealed=[((1, 4), 20), ((1,), 1000)], **COMPACTED)
+    bench.roll("moved", 1, 4, entries=0)
+    bench.partition("moved").assigned = (1, 3)
+
+    found = run_to_end(survey(bench.image, config_of(bench)))
+
+    assert (found.written, found.most_min_insync) == ({1: 4, 2: 3, 3: 1, 4: 2}, 2)
+    assert (found.moving_bytes, found.returning_partitions, sorted(found.only_in_rack.values())) == (120, 1, [2, 3])
+    crowded = found.crowded_rotating, found.crowded_pinned, found.misplaced_by_hand
+    assert list(map(list, crowded)) == [["rotating"], ["pinned"], ["by hand"]]
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "count", "changes", "pool", "is_misplaced"),
+    [
+        ("t", {}, 4, "", None, False),
+        ("t", {"is_automatic": False}, 5, "", "ordinary", False),
+        ("t", {}, 5, "2draining", None, False),
+        ("t", COMPACTED, 5, "", "compacted", False),
+        ("t", COMPACTED | {"is_automatic": False}, 5, "", None, True),
+        ("t", PINNED, 5, "", None, False),
+        (OFFSETS_TOPIC, COMPACTED, 5, "", "internal", False),
+    ],
+)
+def test_a_survey_names_the_pools_in_which_a_node_is_far_off(bench, name, options, count, changes, pool, is_misplaced):
+    create(bench.build(2), name, 1, partitions=count, **options)
+    change_nodes(bench, changes)
+
+    found = run_to_end(survey(bench.image, config_of(bench)))
+
+    assert found.uneven == [(pool, True, {1: count, 2: 0})] * bool(pool)
+    assert list(found.misplaced_by_hand) == [name] * is_misplaced
