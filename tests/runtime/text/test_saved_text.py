@@ -13,7 +13,9 @@ from walrusmq.runtime.text.saved_text import (
     UnreadableText,
     decode,
     expand_path,
+    password_in,
     read_text,
+    unquoted,
 )
 
 ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
@@ -107,3 +109,20 @@ def test_kept_endings_are_lf_cr_crlf_and_crcrlf_in_any_chunks():
             lines = re.findall(rb"a*(?:\r\r\n|\r\n|\r|\n|z)", content)
             for chunk_bytes in 1, 3, 7:
                 assert lines_of(content, chunk_bytes, keeps_ends=True, encoding="utf-8") == lines
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"), [(" \n 'p' \n\n", None), (" \n", "is empty"), ("a\nb", "more than one line")]
+)
+def test_a_password_is_the_only_line_with_its_spaces_and_quotes(text, problem):
+    if problem is None:
+        assert password_in(text) == " 'p' "
+    else:
+        with pytest.raises(UnreadableText, match=problem):
+            password_in(text)
+
+
+def test_only_one_matching_pair_of_quotes_is_taken_off_a_value():
+    changed = {' " a " \r\n': "a", "'a\"'": 'a"', '""': "", " a ": "a"}
+    kept = ['"', "", "\"a'", '"a" "b"', "aba", 'a"']
+    assert [unquoted(text) for text in (*changed, *kept)] == [*changed.values(), *kept]

@@ -4,12 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
+from support.clients.offline import elapsed_s, in_client_time
 from support.waiting import until
 
 from walrusmq.runtime.timing.time_slicer import SLICE_S, TimeSlicer
-from walrusmq.runtime.timing.waits import ALARM_GRAIN_MS, DEADLINE_GRAIN_S, MIN_TO_CLEAR, Alarms, Deadlines
+from walrusmq.runtime.timing.waits import (
+    ALARM_GRAIN_MS,
+    DEADLINE_GRAIN_S,
+    MIN_TO_CLEAR,
+    Alarms,
+    Deadlines,
+    DeadlineTimer,
+    Deferred,
+    wake,
+)
 
 
 def test_a_wait_expires_once_its_deadline_has_passed_and_not_before() -> None:
@@ -181,3 +192,40 @@ def test_deadlines_ask_to_be_watched_only_while_they_have_waits():
     deadlines.expire(2.5)
     assert not deadlines.has_waits
     assert asked == [True, True]
+
+
+@in_client_time
+async def test_the_timer_ends_each_wait_within_two_grains_and_runs_only_while_there_are_any() -> None:
+    def add(name: str, at_s: float) -> int:
+        return timer.deadlines.add(name, at_s, lambda: ended.append((name, elapsed_s())))
+
+    ended, clock = [], Mock(side_effect=lambda: elapsed_s() + 0.01)
+    timer = DeadlineTimer(clock)
+    buckets = [add("a", 0.15), add("removed", 0.15), add("b", 0.35)]
+    timer.deadlines.remove("removed", buckets[1])
+    await asyncio.sleep(1)
+    timer.deadlines.remove("a", buckets[0])
+
+    add("stopped", 5)
+    timer.stop()
+    await asyncio.sleep(1)
+    assert (ended, clock.call_count) == ([("a", 0.2), ("b", 0.4), ("stopped", 1)], 4)
+
+
+@in_client_time
+async def test_a_deferred_response_is_the_first_one_whenever_it_is_asked_for() -> None:
+    awaited, called, heard = Deferred(), Deferred(), []
+    waiting = asyncio.create_task(awaited.wait())
+    called.when_done(heard.append)
+    await asyncio.sleep(1)
+
+    for answer in ("first", "second"):
+        awaited.resolve(answer)
+        called.resolve(answer)
+    called.when_done(heard.append)
+    assert [await waiting, await called.wait(), *heard] == ["first"] * 4
+
+    waiter = asyncio.get_running_loop().create_future()
+    for each in (None, waiter, waiter):
+        wake(each)
+    assert waiter.done()
