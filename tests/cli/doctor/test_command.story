@@ -14,9 +14,9 @@ $ doctor
 ~ 0 s: DescribeCluster ['include_details']
 ~ 0 s: DescribeCluster ['include_details', 'examines_node']
 ~ 0 s: DescribeCluster ['diagnoses', 'explains_settings', 'examined_nodes']
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       listen of node 1 (127.0.0.1:19091) lets in any user of its machine
 | ok       http.listen of node 1 (127.0.0.1:xxxxx) lets in any user of its machine, to names and metrics, and on its machine to records
@@ -27,26 +27,26 @@ $ doctor
 >>> alter("DescribeCluster", warnings=[ReportedWarning(what="run `walrusmq nodes`", advice="or `walrusmq clients`")], run_time_values=[ReportedWarning(what="a", advice="b")])
 >>> watch("ListTransactions"); patch.setattr(system, "highest_file_limit", lambda: 4095)
 $ doctor --json
-| (indented) [{"verdict": "problem", "what": "node 1: no room", "advice": "the node's log says more"}, {"verdict": "problem", "what": "node 1: no bucket", "advice": "producers go on, and the nodes keep what isn't stored yet. Check the store, and the remote.storage settings"}, {"verdict": "warning", "what": "a broker may open only 4,095 files here", "advice": "raise it to 4096 or more: `ulimit -Hn`, or LimitNOFILE= in a systemd unit"}, {"verdict": "warning", "what": "the clock of node 1 is 5.0 s ahead", "advice": "sync the clocks with NTP, for example using chrony"}, {"verdict": "warning", "what": "node 1 has set aside 1 damaged or unknown file", "advice": "its log says whether records are lost. Check each file in topics/set-aside, and then delete it"}, {"verdict": "warning", "what": "run `walrusmq nodes -b 127.0.0.1:19091`", "advice": "or `walrusmq clients -b 127.0.0.1:19091`"}, {"verdict": "ok", "what": "walrusmq xxxxxx on Python 3", "advice": ""}, {"verdict": "ok", "what": "this installation can unpack gzip, lz4, snappy and zstd", "advice": ""}, {"verdict": "ok", "what": "1 node of version xxxxxx", "advice": ""}, {"verdict": "ok", "what": "node 1 answers at 127.0.0.1:19091", "advice": ""}, {"verdict": "ok", "what": "node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1", "advice": ""}, {"verdict": "ok", "what": "node 1: all its records are in the object store", "advice": ""}, {"verdict": "ok", "what": "a", "advice": "b"}]
+| (indented) [{"verdict": "problem", "what": "node 1: no room", "advice": "the node's log says more"}, {"verdict": "problem", "what": "node 1: no bucket", "advice": "producers go on, and the nodes keep what isn't stored yet. Check the store, and the remote.storage settings"}, {"verdict": "warning", "what": "a broker may open only 4,095 files here", "advice": "raise it to 4096 or more: `ulimit -Hn`, or LimitNOFILE= in a systemd unit"}, {"verdict": "warning", "what": "the clock of node 1 is 5.0 s ahead", "advice": "sync the clocks with NTP, for example using chrony"}, {"verdict": "warning", "what": "node 1 has set aside 1 damaged or unknown file", "advice": "its log says whether records are lost. Check each file in topics/set-aside, and then delete it"}, {"verdict": "warning", "what": "run `walrusmq nodes -b 127.0.0.1:19091`", "advice": "or `walrusmq clients -b 127.0.0.1:19091`"}, {"verdict": "ok", "what": "walrusmq x.y.z on Python 3", "advice": ""}, {"verdict": "ok", "what": "this installation can unpack gzip, lz4, snappy and zstd", "advice": ""}, {"verdict": "ok", "what": "1 node of version x.y.z", "advice": ""}, {"verdict": "ok", "what": "node 1 answers at 127.0.0.1:19091", "advice": ""}, {"verdict": "ok", "what": "node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1", "advice": ""}, {"verdict": "ok", "what": "node 1: all its records are in the object store", "advice": ""}, {"verdict": "ok", "what": "a", "advice": "b"}]
 ~ no ListTransactions request was hit
 = exit 1
 >>> patch.setattr(system, "highest_file_limit", lambda: None); lose("DescribeLogDirs")
 $ doctor
 | problem  node 1 can't be reached
 |          DescribeLogDirs failed (lost)
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 = exit 1
 >>> refuse("DescribeCluster", "CLUSTER_AUTHORIZATION_FAILED", clock_ms=-1, port_security=[]); lose("DescribeLogDirs", "version")
 $ doctor
 | warning  the cluster's health wasn't checked: describing the cluster: CLUSTER_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 | ok       node 1 answers at 127.0.0.1:19091
 >>> lose("DescribeCluster", "version"); roomy()
 $ doctor
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 | ok       1 broker (not WalrusMQ)
 | ok       node 1 answers at 127.0.0.1:19091
@@ -57,9 +57,9 @@ $ doctor
 |          ListTransactions failed (version)
 | warning  load, producers and groups weren't checked
 |          DescribeCluster failed (lost)
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       listen of node 1 (127.0.0.1:19091) lets in any user of its machine
 | ok       http.listen of node 1 (127.0.0.1:xxxxx) lets in any user of its machine, to names and metrics, and on its machine to records
@@ -70,7 +70,7 @@ $ doctor
 $ doctor
 | problem  DescribeCluster failed (lost)
 |          start a broker with `walrusmq serve`, or pass another address with --bootstrap. If one runs there, its log says why it doesn't serve: it may lack a majority, or have a failing disk
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1
 >>> [doctor.file_limit(maximum).what for maximum in (-1, 0, 4096)]
@@ -101,25 +101,25 @@ $ doctor
 |          it may only be slow, so read its log first. If it fails at one record, `walrusmq groups skip billing -b 127.0.0.1:19091` shows the next records, and can skip one
 | warning  group other has members, but hasn't moved for a minute while its lag grows: t-2 at offset 0
 |          it may only be slow, so read its log first. If it fails at one record, `walrusmq groups skip other -b 127.0.0.1:19091` shows the next records, and can skip one
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
 >>> old(); refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED")
 $ doctor
 | warning  producers and groups weren't checked
 |          finding an offset of t-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
 >>> old(); alter("DescribeCluster", clients=ClientReport())
 $ doctor
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
 >>> old(); alter("DescribeCluster", state="silent")
@@ -128,9 +128,9 @@ $ doctor
 |          start the nodes that are down. If their disks are lost, stop a node that has kept its disk, and run `walrusmq node recover` on its folder. The others then join with empty folders, and without node.id
 | problem  node 1 is silent
 |          start it
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
 = exit 1
@@ -139,17 +139,17 @@ $ doctor
 >>> start(listeners=f"SASL_PLAINTEXT://{address}", listen=None, first_user="ada", first_password="oysters", connection_failed_authentication_delay_ms=1)
 >>> setenv("WALRUS_PASSWORD", "oysters"); roomy(); alter("DescribeCluster", port_security=[], warnings=[])
 $ doctor --user ada
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 | ok       logged in with SCRAM-SHA-256 as ada
-| ok       1 node of version xxxxxx
+| ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       the clock of node 1 agrees with this machine's
 | ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
 $ doctor
 | problem  127.0.0.1:19091: the broker seems to expect a login (SASL): add --user or --command-config
 |          a new cluster's first user comes from the settings first.user and first.password.file
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1
 >>> file("ada", 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ada\nsasl.password=oysters')
@@ -158,26 +158,26 @@ $ kafka-configs --bootstrap-server 127.0.0.1:19091 --command-config ada --alter 
 $ doctor --user ada
 | problem  127.0.0.1:19091: Authentication failed: Invalid username or password; check the name, the password and --mechanism
 |          the password is right for SCRAM-SHA-512: add --mechanism SCRAM-SHA-512
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1
 >>> setenv("WALRUS_PASSWORD", "clams")
 $ doctor --user ada
 | problem  127.0.0.1:19091: Authentication failed: Invalid username or password; check the name, the password and --mechanism
 |          the broker's log says whether the user exists, and an admin can set a new password: see `walrusmq users password --help`
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1
 >>> file("spaced", "clams "); file("token", "abc")
 $ doctor --user ada --password-file spaced
 | problem  127.0.0.1:19091: Authentication failed: Invalid username or password; check the name, the password and --mechanism
 |          the password begins or ends with a space or a quote, which counts as a part of it; the broker's log says whether the user exists, and an admin can set a new password: see `walrusmq users password --help`
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1
 $ doctor --token-file token
 | problem  127.0.0.1:19091: the broker doesn't offer OAUTHBEARER: set --mechanism to PLAIN or SCRAM-SHA-256 or SCRAM-SHA-512
 |          a port's protocol is in the broker's setting listeners, and its mechanisms in sasl.enabled.mechanisms
-| ok       walrusmq xxxxxx on Python 3
+| ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1

@@ -94,7 +94,7 @@ $ demo alone -h
 | Options:
 |   -h, --help  Show this message and exit.
 $ version
-| walrusmq xxxxxx
+| walrusmq x.y.z
 $ demo alone
 = exit 7
 

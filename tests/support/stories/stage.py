@@ -42,6 +42,8 @@ CHANGING = (
     r'(?<=_ms": \d{10})\d{3}',  # coordinators date their events by the steady clock
 )
 """What differs from run to run. It is replaced character by character, so that columns stay in place."""
+VERSION = re.compile(rf"{re.escape(walrusmq.__version__)}(  +)?")
+"""Its length changes with releases. In a table, it has its padding with it."""
 
 
 class StoryTime(VirtualTime):
@@ -80,7 +82,7 @@ class Stage:
 
         self._producer: Producer | None = None
         self._aliases = {self.address: "127.0.0.1:19091", self.other_address: "127.0.0.1:19099", str(folder): "FOLDER"}
-        self._changing = [*CHANGING, re.escape(walrusmq.__version__)]
+        self._changing = list(CHANGING)
         self._tasks: list[asyncio.Task[None]] = []
         self._pipes: dict[str, BinaryIO] = {}
         self._stack = stack
@@ -169,6 +171,7 @@ class Stage:
     def masked(self, text: str) -> str:
         for real, alias in self._aliases.items():
             text = text.replace(real, alias)
+        text = VERSION.sub(lambda match: "x.y.z".ljust(len(match[0]) if match[1] else 0), text)
         return re.sub("|".join(self._changing), lambda match: "x" * len(match[0]), text)
 
     def alias(self, real: str, shown: str) -> None:
