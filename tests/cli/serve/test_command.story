@@ -6,7 +6,7 @@
 >>> def replace(name, stand_in=lambda *_: None): patch.setattr(command, name, stand_in)
 >>> for name in ("log_to_stderr", "watch_loop", "collect_garbage_quickly", "skip_slow_imports"): replace(name)
 >>> replace("run_server", asyncio.run); replace("_manage_freed_memory", lambda: sleep(0))
->>> replace("_stop_at_signals", lambda _: asyncio.get_running_loop().call_later(10, asyncio.current_task().cancel))
+>>> replace("_stop_at_signals", lambda extra_s: asyncio.get_running_loop().call_later(10 + extra_s(), asyncio.current_task().cancel))
 >>> replace("_end_in_time", lambda extra_s=0.0: print(f"must exit in time, with {extra_s:g} s for the store"))
 >>> replace("aim_logged_commands", lambda address: print(f"logged commands go to {address}"))
 >>> log = logging.Logger("serve", "INFO"); log.handle = lambda line: print(line.levelname, line.getMessage())
@@ -70,6 +70,15 @@ $ serve --ready-file missing/ready.json
 = exit 1
 $ serve --ready-file missing/ready.json --log-format json
 | ERROR can't write the ready file FOLDER/missing/ready.json (setting ready.file): there is no folder FOLDER/missing
+= exit 1
+>>> def write(*_): raise OSError(errno.EROFS, "Read-only file system")
+>>> patch.setattr(command.JsonFile, "write", write)
+$ serve --ready-file ready.json
+| logged commands go to 127.0.0.1:19091
+| logged commands go to 127.0.0.1:19091
+! walrusmq serve: can't write the ready file FOLDER/ready.json (setting ready.file): Read-only file system
+| must exit in time, with 0 s for the store
+| INFO stopped
 = exit 1
 >>> fail("start", OSError(errno.ENOSPC, "No space left on device"), RemovedFromCluster(1), asyncio.CancelledError())
 $ serve --listen 0.0.0.0:7000

@@ -80,3 +80,64 @@ $ config --fsync sometimes
 | data.dir: FOLDER
 | ssl.key.location: FILE
 | broker.rack: TEXT
+
+## The short help has a setting's first sentence, and the long one all of it
+>>> declared = [SETTINGS[name] for name in ("fsync", "join", "num.partitions", "broker.rack", "super.users")]
+>>> patch.setattr(settings_command, "SECTIONS", {"Some": declared})
+>>> command = settings_command.settings_command("try")(lambda settings: None)
+>>> use(lambda words: command.main(words, "try", standalone_mode=False))
+$ --help
+| Usage: try [OPTIONS]
+|
+| Options:
+|   --fsync batch|interval|never  When data is synced to disk. Default: batch.
+|   --join HOST:PORT,...          The internal.listen addresses of nodes in the
+|                                 cluster to join.
+|   --num-partitions N            The default number of partitions for new
+|                                 topics. Default: 1.
+|   --config FILE                 A TOML file, or Kafka's server.properties.
+|   --help-all                    Show all options, also those for logins and
+|                                 TLS.
+|   --help                        Show this message and exit.
+$ --help-all
+| Usage: try [OPTIONS]
+|
+| Some:
+|   --fsync batch|interval|never  When data is synced to disk. batch: before
+|                                 each acknowledgement. interval: every
+|                                 fsync.interval.ms. never: when the operating
+|                                 system decides. Default: batch.
+|   --join HOST:PORT,...          The internal.listen addresses of nodes in the
+|                                 cluster to join. Unset: a new data folder
+|                                 starts a new cluster.
+|   --num-partitions N            The default number of partitions for new
+|                                 topics. Default: 1.
+|   --broker-rack TEXT            The rack or zone of this node. Replicas and
+|                                 voters are spread over the racks.
+|   --super-users TEXT            The principals that may do everything,
+|                                 whatever the ACLs say: User:admin;User:CN=ops.
+|
+| Settings:
+|   --config FILE  A TOML file, or Kafka's server.properties.
+|
+| Options:
+|   --help-all  Show all options, also those for logins and TLS.
+|   --help      Show this message and exit.
+|
+| Each setting x.y.z is the flag --x-y-z, the variable WALRUS_X_Y_Z or the key
+| x.y.z in a TOML file (named by --config or WALRUS_CONFIG). Flags override the
+| environment, which overrides the file. Sizes and durations may have units:
+| 1GB, 512MiB, 10s, 7d.
+$ --num-io-threads 1 --help
+| Usage: try [OPTIONS]
+|
+| Options:
+|   --fsync batch|interval|never  When data is synced to disk. Default: batch.
+|   --join HOST:PORT,...          The internal.listen addresses of nodes in the
+|                                 cluster to join.
+|   --num-partitions N            The default number of partitions for new
+|                                 topics. Default: 1.
+|   --config FILE                 A TOML file, or Kafka's server.properties.
+|   --help-all                    Show all options, also those for logins and
+|                                 TLS.
+|   --help                        Show this message and exit.
