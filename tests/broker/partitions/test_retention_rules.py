@@ -136,6 +136,10 @@ async def test_a_refusal_is_logged_now_and_then_and_the_next_check_goes_on(bench
     refused = "WARNING t-0: retention couldn't move the log's start to 150: late"
     assert [await partition.check() for _ in range(4)] == [[refused], [], [deleted(149, first=30)], []]
 
+    partition.high_watermark = 200
+    assert await partition.check() == [deleted(199, first=150)]
+    assert (bench.parts.metrics.retention_segments, bench.parts.metrics.retention_bytes) == (2, 2000)
+
 
 @pytest.mark.parametrize(("is_stuck", "is_all_deleted"), [(False, False), (False, True), (True, False), (True, True)])
 async def test_a_segment_that_cannot_be_sealed_expires_as_if_it_were(bench, monkeypatch, is_stuck, is_all_deleted):

@@ -220,6 +220,17 @@ def test_the_largest_partitions_leave_a_disk_that_has_no_sealed_segments_to_give
     assert [partition.planned[0] for partition in pools] == planned
 
 
+@pytest.mark.parametrize(("sealed_gb", "moved"), [(41, 2), (65, 4), (81, 0)])
+def test_without_reports_the_open_segments_share_what_a_node_holds_beside_its_sealed_ones(bench, sealed_gb, moved):
+    create(bench.build(2), "r", 1, partitions=9)
+    create(bench, "pinned", 1, sealed=[((1,), sealed_gb * GB), ((2,), GB)], **PINNED)
+    reports = Disks({1: disk(81), 2: disk(1)})
+    pools = pools_of(bench, reports)
+
+    run_to_end(plan_relief(bench.image, pools, reports, {1}, {1, 2}))
+    assert sum(partition.planned == (2,) for partition in pools) == moved
+
+
 @pytest.mark.parametrize(
     ("racks", "holders", "changes", "heir_used", "moved"),
     [
@@ -407,6 +418,21 @@ def test_requested_replicas_and_nodes_are_checked_and_only_live_ones_write_first
         assert new_partition(image, [1, 2]) == NewPartition(assigned=[1, 2], members=members)
     with pytest.raises(InvalidReplicationFactor, match="no node of the cluster is live"):
         run_to_end(places_of_new_topic(image, Counter(), topic_id(1), 1, 1))
+
+
+@pytest.mark.parametrize(
+    ("assignments", "uneven"),
+    [
+        ({(1,): 14, (2,): 10, (3,): 6}, []),
+        ({(1,): 15, (2,): 8, (3,): 7}, [("ordinary", True, {1: 15, 2: 8, 3: 7})]),
+        ({(1, 2): 10, (2, 1): 10, (3, 1): 10}, [("ordinary", False, {1: 30, 2: 20, 3: 10})]),
+    ],
+)
+def test_far_off_is_more_than_two_fifths_of_a_share_of_leaders_or_replicas(bench, assignments, uneven):
+    bench.build()
+    for nodes, count in assignments.items():
+        create(bench, f"t{nodes[0]}", *nodes, partitions=count)
+    assert run_to_end(survey(bench.image, config_of(bench))).uneven == uneven
 
 
 def test_a_survey_finds_crowded_topics_stand_ins_and_what_is_to_move(bench):
