@@ -137,3 +137,12 @@ async def test_a_topics_map_draws_the_newest_segments_and_sums_up_the_others(ben
     second["sealed"] = [[1, 1, 0, 100, 1000, [1, 2]]]
     facts = {"internal": False, "partitions": 3, "full": [config.max_segment_entries, config.segment_bytes]}
     assert (json.loads(text), " " in text) == (facts | {"chains": [usual | first, usual | second]}, False)
+
+
+async def test_a_map_has_only_the_largest_gaps(bench, monkeypatch):
+    monkeypatch.setattr(segment_map, "MAX_GAPS", 2)
+    monkeypatch.setattr(segment_map, "gaps_of", lambda _: [(10, 15), (20, 29), (90, 91)])
+    activity = await polled(bench)
+
+    chain = SegmentMap(bench.image, activity, config_of(bench)).chain(bench.image.topic("t"), 0)
+    assert chain["gaps"] == [(20, 29), (10, 15)]

@@ -13,6 +13,7 @@ from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
+from walrusmq.consensus.transport.hello import HelloIdentity
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
@@ -232,3 +233,42 @@ async def test_the_outcome_of_a_forwarded_command(bench, monkeypatch, response, 
 
     assert (type(found), str(found)) == (type(outcome), str(outcome))
     assert node.asked == (2, ForwardProposeRequest(timeout_ms=timeout_ms, command=b"command"), timeout_ms)
+
+
+@pytest.mark.parametrize(
+    ("bound", "seed", "host"),
+    [("127.0.0.1", "192.0.2.1", "for-None"), ("0.0.0.0", "192.0.2.1", "for-192.0.2.1"), ("0.0.0.0", "a", "for-for-a")],
+)
+async def test_a_joiner_says_where_its_seed_can_reach_it_and_learns_its_place(bench, monkeypatch, bound, seed, host):
+    node, asked = Node(bench, monkeypatch, advertised_listener="public.test:7", feature_level_max=9), []
+    node.identity, node.start = HelloIdentity(None, -1, bytes(16)), bench.noting("listen", 0, Address(bound, 1))
+    node.adopt = node.names.update
+    joined = SimpleNamespace(node_id=5, cluster_id="c", members={2: Address("two", 1)}, names={2: "name"})
+
+    def joining(transport, request_for, seeds):
+        async def join(may_found):
+            asked.append(await request_for(seeds[0]))
+            return joined
+
+        return SimpleNamespace(join=join)
+
+    monkeypatch.setattr(peer_calls, "Joining", joining)
+    assert await node.peers.listen(None) == node.peers.bound_address == (bound, 1)
+    assert await node.peers.join(None, [(seed, 1)]) is joined
+    assert (node.identity.node_id, node.identity.cluster_id, node.names, node.peers.has_met) == (
+        5,
+        "c",
+        joined.names,
+        True,
+    )
+
+    bench.parts.me.cluster_id, joined.members = "c", {}
+    await node.peers.rediscover([(seed, 1)])
+
+    assert (asked[1], node.peers.has_met) == (node.peers.own_request(), False)
+    assert [(each.node_id, each.cluster_id, bool(each.absent_protections)) for each in asked] == [
+        (-1, None, True),
+        (1, "c", False),
+    ]
+    addresses = asked[0].host, asked[0].port, asked[0].advertised_host, asked[0].advertised_port
+    assert (addresses, asked[0].feature_level) == ((host, 1, "public.test", 7), 9)

@@ -112,3 +112,10 @@ async def test_what_a_check_says_of_the_folder_that_the_cluster_came_from(bench,
     assert (found, found.corrupt_snapshot, bench.diary()) == ((survey, *result), None, ["0 close"])
     source.name = None
     assert found.corrupt_snapshot == "newest"
+
+
+async def test_a_check_creates_no_folder(bench):
+    url = (bench.folder / "missing").as_uri()
+    with pytest.raises(NotRestorable, match="there is no such folder"):
+        await check.check_store(SimpleNamespace(root=url), bench.build().parts.settings)
+    assert not (bench.folder / "missing").exists()
