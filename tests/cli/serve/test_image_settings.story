@@ -216,6 +216,12 @@
 >>> file("server.properties", "listeners=PLAINTEXT://127.0.0.1:9092")
 >>> show("CFG_LISTENERS=PLAINTEXT://:9092")
 | refused: listeners (file FOLDER/server.properties) asks for loopback, but the ports come from KAFKA_CFG_LISTENERS, and lack that: remove what is left over, or choose the ports with WALRUS_LISTENERS
+>>> file("server.properties", "listen=127.0.0.1:9092")
+>>> show("CFG_LISTENERS=PLAINTEXT://:9093")
+| refused: listen (file FOLDER/server.properties) asks for loopback, but the ports come from KAFKA_CFG_LISTENERS, and lack that: remove what is left over, or choose the ports with WALRUS_LISTENERS
+>>> file("server.properties", "advertised.listeners=SASL_PLAINTEXT://a:9092")
+>>> show("")
+| refused: advertised.listeners (file FOLDER/server.properties) asks for authentication, but no listener has that: choose the ports with WALRUS_LISTENERS
 >>> file("server.properties", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
 >>> show("CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true")
 | refused: authorizer.class.name (file FOLDER/server.properties) asks for protection, but KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND is from another source, and may let more clients in: remove that, or give both in the same way
@@ -239,6 +245,8 @@
 | FOLDER/certs/kafka.keystore.key
 | mine.pem
 | requested
+>>> image.load("LISTENERS=SSL://:9092 SSL_KEYSTORE_LOCATION=a.p12 SSL_KEYSTORE_PASSWORD=mine").ssl_key_password.text
+| mine
 
 ## Redpanda's flags and files
 >>> def redpanda(flags, more=""): return show(f"_WALRUS_REDPANDA_START='{flags}' {more}")
@@ -256,6 +264,12 @@
 >>> redpanda("-s a:1,b:2 --rpc-addr 127.0.0.1:2 --advertise-rpc-addr b:2")
 | listen 0.0.0.0:9092 as localhost:9092; http.listen=0.0.0.0:9094; internal.listen=127.0.0.1:2; join=a:1
 | Redpanda's settings taken: --advertise-rpc-addr, --rpc-addr, --seeds, its defaults
+>>> redpanda("--seeds me,z --rpc-addr 127.0.0.1")
+| listen 0.0.0.0:9092 as localhost:9092; http.listen=0.0.0.0:9094; internal.listen=127.0.0.1:xxxxx; join=me:33145,z:33145
+| Redpanda's settings taken: --rpc-addr, --seeds, its defaults
+>>> redpanda("--seeds me,z --advertise-rpc-addr z", "WALRUS_CLUSTER_SECRET=0123456789abcdef")
+| listen 0.0.0.0:9092 as localhost:9092; http.listen=0.0.0.0:9094; internal.listen=0.0.0.0:33145; join=me:33145
+| Redpanda's settings taken: --advertise-rpc-addr, --seeds, its defaults
 >>> redpanda("--kafka-addr :65536")
 | refused: --kafka-addr (redpanda start) must be HOST:PORT or NAME://HOST:PORT, or several separated by commas
 >>> redpanda("--kafka-addr a://:1|sasl")
