@@ -340,3 +340,10 @@ async def test_the_states_of_deleted_topics_are_swept_even_if_the_group_has_memb
         node.shares.sweep([node.world.shard])
         await asyncio.sleep(1)
         assert await node.stored() == ""
+
+
+async def test_a_group_without_members_or_states_keeps_its_epoch_across_a_restart(node):
+    node.beat("a", subscribed_topic_names=["topic-1"])
+    node.beat("a", -1)
+    node.world.restart()
+    assert (node.world.group.generation, list(node.world.group.members)) == (3, [])
