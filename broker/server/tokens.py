@@ -105,7 +105,7 @@ def _claims(token: str, keys: list[Key], rules: TokenRules) -> dict[str, Any]:
             with contextlib.suppress(jwt.InvalidSignatureError, jwt.InvalidKeyError):
                 claims: dict[str, Any] = jwt.decode(
                     token,
-                    key.key,
+                    _bound(key.key, header["alg"]),
                     list(key.algorithms),
                     {"require": ["exp", rules.subject_claim]},
                     audience=list(rules.audiences) or None,
@@ -114,6 +114,12 @@ def _claims(token: str, keys: list[Key], rules: TokenRules) -> dict[str, Any]:
                 )
                 return claims
     raise UnknownSigner("the token isn't signed with one of the issuer's keys")
+
+
+def _bound(key: Any, algorithm: str) -> Any:
+    """PyJWT 2.16 deprecates bare keys, and earlier versions lack the class for bound ones. Raises InvalidKeyError."""
+    key_class = getattr(jwt, "Key", None)
+    return key if key_class is None else key_class.load(key, algorithm)
 
 
 def read_keys(text: str) -> list[Key]:

@@ -23,6 +23,9 @@ from walrusmq.broker.server.mechanisms import Refused
 from walrusmq.broker.settings import SettingError
 from walrusmq.protocol.errors import SaslAuthenticationFailed
 
+#: If PyJWT drops a way of calling it, each token would be refused as invalid.
+pytestmark = pytest.mark.filterwarnings("error:::walrusmq.broker.server.tokens")
+
 
 @pytest.fixture
 def issuer(tmp_path):
