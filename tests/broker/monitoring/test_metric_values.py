@@ -77,19 +77,33 @@ def test_the_metrics_of_a_nodes_parts(bench, fault):
     node_metrics.provide_transport_metrics(readers, Named(**by_reason))
 
     assert readers.read() == {
-        "BUFFERED_BYTES": 25, "CONNECTIONS": 2, "TOPICS": 1, "PARTITIONS": 3,
-        "FSYNCS": "syncs", "FSYNC_SECONDS": "sync_seconds", "FAILED_FSYNCS": "failed_syncs",
-        "DAMAGED_REPLICAS": "damaged_replicas", "FAILED_WRITES": "failed_writes", "SLOW_WRITES": "slow_writes",
-        "LOOP_LAG": "last_seconds", "LOOP_LAG_MAX": "max_seconds",
-        "DISK_FREE": "free_bytes", "DISK_SIZE": "total_bytes", "DISK_SYNC": "usual_sync_s",
+        "BUFFERED_BYTES": 25,
+        "CONNECTIONS": 2,
+        "TOPICS": 1,
+        "PARTITIONS": 3,
+        "FSYNCS": "syncs",
+        "FSYNC_SECONDS": "sync_seconds",
+        "FAILED_FSYNCS": "failed_syncs",
+        "DAMAGED_REPLICAS": "damaged_replicas",
+        "FAILED_WRITES": "failed_writes",
+        "SLOW_WRITES": "slow_writes",
+        "LOOP_LAG": "last_seconds",
+        "LOOP_LAG_MAX": "max_seconds",
+        "DISK_FREE": "free_bytes",
+        "DISK_SIZE": "total_bytes",
+        "DISK_SYNC": "usual_sync_s",
         "DISK_SICK": {"folder write": 1} if fault else {"folder ": 0},
-        "CERTIFICATE_EXPIRY": {"/a": 7}, "TLS_FILES_REFUSED": int(bool(fault)),
-        "FOLLOWER_BACKLOG": {"2": 100}, "FOLLOWER_LAG": {"2": 0.5},
-        "INTERNAL_BYTES_RECEIVED": "bytes_received", "INTERNAL_BYTES_SENT": "bytes_sent",
+        "CERTIFICATE_EXPIRY": {"/a": 7},
+        "TLS_FILES_REFUSED": int(bool(fault)),
+        "FOLLOWER_BACKLOG": {"2": 100},
+        "FOLLOWER_LAG": {"2": 0.5},
+        "INTERNAL_BYTES_RECEIVED": "bytes_received",
+        "INTERNAL_BYTES_SENT": "bytes_sent",
         "INTERNAL_CONNECTIONS": {"dialed": "connections_dialed", "accepted": "connections_accepted"},
         "INTERNAL_CONNECTIONS_LOST": {"why": "connections_lost"},
         "INTERNAL_CONNECTIONS_REFUSED": {"why": "connections_refused"},
-        "RAFT_MESSAGES_SENT": "raft_messages_sent", "RAFT_MESSAGES_RECEIVED": "raft_messages_received",
+        "RAFT_MESSAGES_SENT": "raft_messages_sent",
+        "RAFT_MESSAGES_RECEIVED": "raft_messages_received",
         "RAFT_MESSAGES_DROPPED": {"why": "raft_messages_dropped"},
     }
 
@@ -116,10 +130,14 @@ def test_the_metrics_of_the_cluster(bench, monkeypatch, is_leader):
         "NODE_UP": {"1": 1, "2": 1, "3": 0, "4": 0, "5": 0},
         "LINK_BROKEN": {"2 1": 0, "2 3": 1, "2 4": 0, "2 5": 0},
         "NODES_DIFFER": {"same": 0, "other": 1},
-        "GROUPS": 8 * is_leader, "GROUP_REBALANCES": 9 * is_leader,
+        "GROUPS": 8 * is_leader,
+        "GROUP_REBALANCES": 9 * is_leader,
         "RAFT_ROLE": {each.value: int(each is role) for each in Role},
-        "RAFT_ELECTIONS": 6, "RAFT_TERM": 7, "RAFT_LEADER": int(is_leader),
-        "RAFT_COMMIT": 500, "RAFT_APPLIED": bench.image.applied_index,
+        "RAFT_ELECTIONS": 6,
+        "RAFT_TERM": 7,
+        "RAFT_LEADER": int(is_leader),
+        "RAFT_COMMIT": 500,
+        "RAFT_APPLIED": bench.image.applied_index,
     }
 
 
@@ -161,9 +179,14 @@ def test_the_totals_are_zero_until_a_scrape_counts_them(bench):
         "HELD_SEGMENTS": {"open": 3, "sealed": 3},
         "HELD_ENTRIES": {"open": 24, "sealed": 300},
         "HELD_BYTES": {"open": 280, "sealed": 3000},
-        "PARTITIONS_WITHOUT_LEADER": 1, "SEALED_UNREADABLE": 1, "HELD_BACK": 6,
-        "PARTITIONS_UNDER_MIN_ISR": 1, "PARTITIONS_UNDER_REPLICATED": 1,
-        "GROUP_MEMBERS": 4, "OPEN_TRANSACTIONS": 3, "OLDEST_TRANSACTION": 2.5,
+        "PARTITIONS_WITHOUT_LEADER": 1,
+        "SEALED_UNREADABLE": 1,
+        "HELD_BACK": 6,
+        "PARTITIONS_UNDER_MIN_ISR": 1,
+        "PARTITIONS_UNDER_REPLICATED": 1,
+        "GROUP_MEMBERS": 4,
+        "OPEN_TRANSACTIONS": 3,
+        "OLDEST_TRANSACTION": 2.5,
         "ENDED_TRANSACTIONS": ended | counts,
     }
     assert bench.diary() == ["0 count"] * 2
@@ -202,7 +225,9 @@ async def test_the_metrics_of_share_groups(bench):
     await metrics.refresh()
 
     assert readers.read() == {
-        "SHARE_BACKLOG": {"a t": 11, "b t": 0}, "SHARE_IN_FLIGHT": {"a t": 8, "b t": 4}, "SHARE_SESSIONS": 3,
+        "SHARE_BACKLOG": {"a t": 11, "b t": 0},
+        "SHARE_IN_FLIGHT": {"a t": 8, "b t": 4},
+        "SHARE_SESSIONS": 3,
         "SHARE_ACKNOWLEDGED": verdicts | {"accept": 7, "renew": 8},
         **{f"SHARE_{name.upper()}": count for name, count in counts.items()},
     }

@@ -104,9 +104,11 @@ def test_windows_selects_any_number_of_sockets_in_groups(
 
 
 @pytest.mark.parametrize(
-    ("kernels", "limit", "expected"), [(300, 256, 256), (300, 999, 300), (300, -1, 300), (None, 99_999, 10_240)]
+    ("kernels", "limit", "expected"), [(300, 256, 256), (300, 999, 300), (300, None, 300), (None, 99_999, 10_240)]
 )
 def test_macos_opens_no_more_files_than_its_kernel_allows(monkeypatch, kernels, limit, expected):
+    import resource
+
     from walrusmq.runtime.system.macos import MacOS
 
     def sysctl(name, value, size, *_):
@@ -115,7 +117,7 @@ def test_macos_opens_no_more_files_than_its_kernel_allows(monkeypatch, kernels, 
         return kernels is None
 
     monkeypatch.setattr("ctypes.CDLL", lambda _: SimpleNamespace(sysctlbyname=sysctl))
-    monkeypatch.setattr("resource.getrlimit", lambda _: (limit, 1 << 20))
+    monkeypatch.setattr("resource.getrlimit", lambda _: (limit or resource.RLIM_INFINITY, 1 << 20))
     calls = MacOS()
     assert (calls.file_limit(), calls.highest_file_limit()) == (expected, kernels or 10_240)
     assert calls.boot_id() == ("id" if kernels else "")
