@@ -155,3 +155,9 @@ def test_only_the_last_address_of_a_name_gets_the_whole_time_to_connect(server, 
     with pytest.raises(RegistryUnavailable):
         RegistryHttp("http://a.test", request_timeout_ms=timeout_ms).request("GET", "/")
     assert [each.connect_s for each in server.asked] == limits_s
+
+
+@pytest.mark.parametrize("subject", ["", ".", ".."])
+async def test_a_subject_that_would_change_the_path_is_refused(server, subject):
+    with pytest.raises(ValueError, match="can't be a subject"):
+        await SchemaRegistry().delete(subject)

@@ -685,3 +685,28 @@ async def test_a_start_that_may_not_set_a_config_names_the_rights_that_it_needs(
     queue.answer("IncrementalAlterConfigs", response("IncrementalAlterConfigs", responses=[{"error_code": 30}]))
     with pytest.raises(BrokerError, match="DescribeConfigs and AlterConfigs on the group: or leave auto_offset_reset"):
         await worker(auto_offset_reset="latest").start()
+
+
+@pytest.mark.parametrize(
+    ("error", "raised", "answers"),
+    [(None, NotAcknowledged, []), (OSError, OSError, []), (SystemExit, SystemExit, [("put back", 2, 2)])],
+)
+@in_client_time
+async def test_a_blocks_own_error_wins_over_a_failed_answer_and_an_exit_costs_no_delivery(
+    queue, error, raised, answers
+):
+    async def run():
+        async with worker() as consumer:
+            queue.put(1, 2)
+            queue.expired = {1}
+            consumer.accept((await take(consumer))[0])
+            await asyncio.sleep(0.1)
+            if error:
+                raise error
+
+    with pytest.raises(raised):
+        await run()
+    assert [each[1:] for each in queue.acknowledged] == answers
+
+    lookups = [each.request for each in queue.requests("Metadata") if each.request.topics]
+    assert [each.allow_auto_topic_creation for each in lookups] == [True, False]

@@ -447,6 +447,8 @@ async def test_a_close_commits_the_last_record_only_if_the_program_has_said_so(
             assert await consumer.committed(TopicPartition("t", 0)) == (await consumer.getone()).offset == 4
             with pytest.raises(ValueError, match="the group assigns"):
                 await consumer.assign([])
+            with pytest.raises(ValueError, match="not -1"):
+                await consumer.commit({TopicPartition("t", 0): -1})
 
             if end == "commit":
                 await consumer.commit()
