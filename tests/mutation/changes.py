@@ -17,6 +17,8 @@ from pathlib import Path
 from types import CodeType
 
 CHILDREN = Path(__file__).parent / "children"
+#: These modules start processes with a copy of the environment that they have made at their import.
+ENVIRONMENT_COPIES = {"walrusmq.testing.process.child": "_ENVIRONMENT", "interop.compat.programs": "ENVIRONMENT"}
 
 
 def source_of(function):
@@ -72,5 +74,10 @@ def apply(sources, folder, probe_count=1):
         builtins.PROBES = mmap.mmap(file.fileno(), 0)
 
     paths = filter(None, [str(CHILDREN), os.environ.get("PYTHONPATH")])
-    os.environ.update(MUTANT_FOLDER=str(folder), MUTANT_PYTHON=sys.version, PYTHONPATH=os.pathsep.join(paths))
+    variables = {"MUTANT_FOLDER": str(folder), "MUTANT_PYTHON": sys.version, "PYTHONPATH": os.pathsep.join(paths)}
+    copies = [
+        getattr(sys.modules[module], name) for module, name in ENVIRONMENT_COPIES.items() if module in sys.modules
+    ]
+    for environment in (os.environ, *copies):
+        environment.update(variables)
     return builtins.PROBES

@@ -19,11 +19,21 @@ probes = changes.apply({{is_ahead: source}}, sys.argv[1], 2)
 subprocess.run([sys.executable, "-c", {CHILD!r}], check=True)
 print(list(probes[:]), is_ahead(0, 0))
 """
+WITH_KIT = """
+import sys, changes
+from walrusmq.broker.node import Node
+from walrusmq.testing import Broker
+from walrusmq.testing.process import child
+
+probes = changes.apply({Node.start: changes.with_probes(Node.start, {2: 0})}, sys.argv[1])
+with Broker():
+    print(list(probes[:]))
+"""
 
 
-def run(folder, change):
+def run(folder, change, program=PROGRAM):
     environment = os.environ | {"PYTHONPATH": str(TESTS / "mutation")}
-    command = [sys.executable, "-c", PROGRAM, str(folder), change]
+    command = [sys.executable, "-c", program, str(folder), change]
     return subprocess.check_output(command, env=environment, text=True).splitlines()
 
 
@@ -33,3 +43,7 @@ def test_a_mutant_runs_here_and_in_a_child_process(tmp_path):
 
 def test_a_probe_records_that_a_child_process_has_reached_its_line(tmp_path):
     assert run(tmp_path, "probe") == ["False", "[0, 1] False"]
+
+
+def test_a_probe_reaches_the_test_kits_child(tmp_path):
+    assert run(tmp_path, "probe", WITH_KIT) == ["[1]"]
