@@ -291,6 +291,26 @@ async def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
         assert group.logs[successor].core.accepts_proposals
 
 
+async def test_only_a_leader_that_is_not_handing_over_adds_an_empty_entry(virtual_time) -> None:
+    async with running_group() as group:
+        await group.grow(2, 3)
+        leader = await group.leader()
+        successor, other = group.followers()
+        last_index = leader.core.log.last_index
+
+        assert other.add_empty_entry() is None
+        assert leader.add_empty_entry() == last_index + 1
+        await until(lambda: other.applied_index > last_index)
+
+        group.cut_off.add(successor.core.node_id)
+        transfer = asyncio.create_task(leader.transfer_leadership({successor.core.node_id}, 0.1))
+        await until(lambda: leader.core.leadership.is_transferring)
+        assert leader.add_empty_entry() is None
+
+        await transfer
+        assert leader.core.log.last_index == last_index + 1
+
+
 async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues(virtual_time) -> None:
     async with running_group() as group:
         await group.grow(2, 3)

@@ -17,6 +17,7 @@ from support.processes.broker_process import installed_command
 from support.waiting import PATIENCE_S
 
 from walrusmq.broker.data_folder import (
+    LOCK_NAME,
     DataFolder,
     DataFolderError,
     FolderFormatError,
@@ -180,6 +181,7 @@ def test_unrelated_files_in_an_existing_data_folder_are_ignored(tmp_path: Path) 
 
 
 def test_a_second_node_in_the_same_process_is_locked_out(tmp_path: Path) -> None:
+    (tmp_path / LOCK_NAME).write_text("1234567890123\n")  # a longer process id than ours
     first, second = DataFolder(str(tmp_path), OsFiles()), DataFolder(str(tmp_path), OsFiles())
     first.open(None, None)
     with pytest.raises(FolderInUse, match="in use by this very process"):

@@ -13,6 +13,7 @@ from support.metadata.image_commands import Applied, compact, create, register, 
 from walrusmq.broker.metadata.commands import (
     EndSession,
     ForgetTails,
+    MoveLogStart,
     NewTail,
     RecordSnapshot,
     RecordTails,
@@ -109,6 +110,16 @@ def test_the_tails_of_a_removed_node_become_sealed_segments(applied):
     assert [each.stored_key for each in partition.sealed] == [tail(0, 10).stored_key, tail(10, 15).stored_key]
     assert [each.id for each in (*partition.sealed, partition.open)] == [3, 4, 6]
     assert (partition.tails, partition.open.transactions) == ((), (OpenTransaction(8, 0, 12),))
+
+
+@pytest.mark.parametrize(("log_start", "kept"), [(9, [10, 15]), (10, [15]), (14, [15]), (15, [])])
+def test_a_tail_whose_records_are_all_deleted_becomes_no_segment(applied, log_start, kept):
+    applied.apply(MoveLogStart(topic_id=topic_id(1), partition=0, log_start_offset=log_start))
+    applied.apply(EndSession(node_id=2, incarnation=2))
+    applied.apply(RemoveNode(node_id=2, incarnation=2, loses_records=True, heirs=[1]))
+
+    check_image(applied.image)
+    assert [each.end_offset for each in applied.image.partition(topic_id(1), 0).sealed] == kept
 
 
 @given(st.lists(st.integers(7, 100_000), min_size=1, max_size=300))

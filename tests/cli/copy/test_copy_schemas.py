@@ -194,3 +194,20 @@ def test_an_answer_that_is_not_a_registrys_is_named(capsys):
         server.answers.append((200, {"hello": 1}))
         assert main(["copy", "--from-registry", server.url, "--to-registry", server.url]) == 1
     assert "isn't that of a schema registry" in capsys.readouterr().err
+
+
+async def test_a_registry_without_contexts_is_listed_whole():
+    """It takes the wildcard for an ordinary prefix, which no subject has."""
+    answers = {
+        "/subjects?deleted=true&offset=0": ["a"],
+        "/subjects?deleted=true&offset=1": [],
+        "/subjects?deleted=true&offset=0&subjectPrefix=:*:": [],
+        "/subjects/a/versions?deleted=true": [1],
+        "/subjects/a/versions": [1],
+        "/subjects/a/versions/1?deleted=true": {"id": 7, "schema": '"int"'},
+    }
+    with planned_registry() as server:
+        server.by_path = {path: (200, answer) for path, answer in answers.items()}
+        listing = await RegistrySide("source", "--from-registry", server.url).listing()
+
+    assert {place: entry.id for place, entry in listing.items()} == {("a", 1): 7}

@@ -1,4 +1,4 @@
-"""Commands whose standard output is closed or can't be written."""
+"""What a terminal and a pipe are sent, and commands whose standard output is closed or can't be written."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.cli import FAILED, UNREAD
+from walrusmq.cli.output.terminal import one_line
 
 
 def run(*words: str, output: int) -> tuple[int, str]:
@@ -24,6 +25,18 @@ def run(*words: str, output: int) -> tuple[int, str]:
         check=False,
     )
     return done.returncode, done.stderr
+
+
+@pytest.mark.posix("it needs a pseudo-terminal")
+@pytest.mark.parametrize("at_terminal", ["stdout", "stderr"])
+def test_each_stream_is_escaped_for_its_own_destination(at_terminal: str, capsys: pytest.CaptureFixture[str]) -> None:
+    controller, device = os.openpty()
+    with open(controller, "rb"), open(device, "w") as terminal, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, at_terminal, terminal)
+        lines = {"stdout": one_line("a\u200b\n"), "stderr": one_line("a\u200b\n", err=True)}
+
+    assert lines.pop(at_terminal) == "a\\u200b\\n"
+    assert list(lines.values()) == ["a\u200b\\n"]
 
 
 @pytest.mark.parametrize("words", [["config"], ["--help"], ["serve", "--help"], ["nodes", "--help"]])

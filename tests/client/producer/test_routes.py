@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import random
+import socket
 
 import pytest
 from freezegun import freeze_time
 from support.external.foreign_broker import foreign_broker
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.client import Admin, BrokerError, BufferFull, Consumer, Producer, Timeout
 from walrusmq.client.producer import accumulator, routes
 from walrusmq.client.producer.partitioner import partition_for
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdResponse
-from walrusmq.protocol.messages.metadata import MetadataResponsePartition
+from walrusmq.protocol.messages.metadata import MetadataResponseBroker, MetadataResponsePartition
 from walrusmq.protocol.messages.produce import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import codec_in, parse_header
@@ -39,8 +40,11 @@ def batches(broker):
     return [each.records for asked in broker.requests("Produce") for each in sent(asked.request)]
 
 
-def describe(broker, leaders, topic_id=b"t" * 16, error_code=0):
+def describe(broker, leaders, topic_id=b"t" * 16, error_code=0, second_port=None):
     response = broker.metadata()
+    if second_port is not None:
+        response.brokers.append(MetadataResponseBroker(node_id=2, host=response.brokers[0].host, port=second_port))
+
     (topic,) = response.topics
     topic.topic_id, topic.error_code = topic_id, error_code
     topic.partitions = [MetadataResponsePartition(partition_index=at, leader_id=id) for at, id in enumerate(leaders)]
@@ -153,6 +157,28 @@ async def test_keyless_records_avoid_a_partition_until_it_has_a_leader(broker, m
         describe(broker, [1, 1, 1])
         while (await producer.send("t")).partition == 1:
             pass
+
+
+async def test_keyless_records_avoid_an_unreachable_leader_until_it_is_back(broker, monkeypatch):
+    monkeypatch.setattr(routes, "METADATA_AGE_S", 0.05)
+    with socket.socket() as refusing:
+        refusing.bind((broker.server_address[0], 0))
+        describe(broker, [1, 2], second_port=refusing.getsockname()[1])
+
+        async with Producer(broker.address) as producer, asyncio.timeout(PATIENCE_S):
+            stuck = producer.send_nowait("t", partition=1)
+            await until(lambda: routes.Connect(2) in producer._sender._routes.errands.problems)
+
+            describe(broker, [1, 1], second_port=refusing.getsockname()[1])
+            await stuck  # from now on, no record needs node 2
+
+            describe(broker, [1, 2], second_port=refusing.getsockname()[1])
+            await until(lambda: producer._cluster.metadata.leader("t", 1) == 2)
+            assert {(await producer.send("t")).partition for _ in range(20)} == {0}
+
+            describe(broker, [1, 2], second_port=broker.port)
+            while (await producer.send("t")).partition == 0:
+                pass
 
 
 async def test_a_stalled_partition_cannot_take_the_whole_buffer(broker, monkeypatch):

@@ -208,6 +208,20 @@ async def test_past_a_limit_producers_are_told_to_retry(
     await store.stop()
 
 
+async def test_a_sender_is_a_newcomer_again_when_its_batches_have_left(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(append_queue, "MAX_WAITING_BATCHES", 2)
+    store, image = a_store(tmp_path), Image()
+    partition = a_partition(store, image, PLAIN)
+
+    for first in (0, 3):
+        partition.stop()
+        sent = [send(store, partition, "x", sender=sender) for sender in ("heavy", "heavy", "light")]
+        await roll(partition, image)
+        store.appends.resume(partition)
+        assert [await offset(each) for each in sent] == [first, first + 1, first + 2]
+    await store.stop()
+
+
 async def test_while_no_segment_can_be_opened_every_batch_gets_the_same_error(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)

@@ -217,6 +217,29 @@ def test_an_oversized_index_is_cached_alone() -> None:
     assert cache.size_bytes == len(cache) == 0
 
 
+@pytest.mark.parametrize("seed", seeds(10, 500))
+def test_the_cache_counts_what_it_holds_and_keeps_its_limit(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sealed_log, "THINNED_ENTRIES", 4)
+    chance = Random(seed)
+    limit = 4 * ENTRY_OVERHEAD_BYTES + 28 * 60
+    cache = IndexCache(limit)
+    logs: list[Any] = [Log(number=number, is_intact=chance.random() < 0.8) for number in range(8)]
+
+    for _ in range(100):
+        log = chance.choice(logs)
+        if chance.random() < 0.2:
+            cache.remove(log)
+            assert cache.get(log) is None
+        else:
+            newest = indexes(chance.choice((0, 4, 5, 30, 200)))
+            cache.put(log, newest)
+            assert cache.get(log) is newest
+
+        held = [found for each in logs if (found := cache.get(each)) is not None]
+        assert cache.size_bytes == sum(ENTRY_OVERHEAD_BYTES + each.size_bytes for each in held)
+        assert cache.size_bytes <= limit or len(held) == 1
+
+
 async def test_a_backlog_in_many_large_segments_loads_each_index_once(tmp_path, monkeypatch):
     monkeypatch.setattr(sealed_log, "THINNED_ENTRIES", 4)
     image, store, written = Image(), a_store(tmp_path), [b"%04d" % number * 1100 for number in range(120)]

@@ -7,6 +7,7 @@ import threading
 import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from walrusmq.protocol.records.header import ATTRIBUTES_AT, CRC_AT, CRC_COVERS_F
 from walrusmq.protocol.records.record_bytes import unpack
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
-from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 from walrusmq.segments.reads import lookups
 from walrusmq.segments.store import SegmentStore
 
@@ -110,6 +111,37 @@ async def test_the_log_may_start_in_the_middle_of_a_batch(tmp_path: Path) -> Non
     assert await offset_for_timestamp(partition, 0) == (3, 1)
     assert await offset_for_timestamp(partition, 4) == (4, 2)
     assert await offset_for_timestamp(partition, 5) is None
+    await store.stop()
+
+
+@pytest.mark.parametrize(
+    ("codec", "timestamp_type"),
+    [(Codec.GZIP, TimestampType.CREATE_TIME), (Codec.NONE, TimestampType.LOG_APPEND_TIME)],
+    ids=["can't be unpacked", "log append time"],
+)
+async def test_a_match_by_the_header_never_lies_before_the_log_start(tmp_path: Path, codec, timestamp_type) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, None, replace(NEVER, timestamp_type=timestamp_type))
+    records = batch(*"abc", timestamps=[NOW_MS] * 3)
+    partition.append(changed(records, ATTRIBUTES_AT, int(codec).to_bytes(2)), NOW_MS)
+
+    for start in range(3):
+        move_log_start(partition, start)
+        assert await offset_for_timestamp(partition, 0) == (NOW_MS, start)
+    await store.stop()
+
+
+async def test_unpacked_bytes_count_towards_the_limit_of_a_lookup(tmp_path: Path, monkeypatch) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, None, NEVER)
+    for _ in range(100):
+        overstated = changed(batch("x" * 10_000, timestamps=[2]), MAX_TIMESTAMP_AT, (50).to_bytes(8))
+        partition.append(overstated, NOW_MS)
+    append(partition, "late", timestamps=[60])
+
+    assert await offset_for_timestamp(partition, 3) == (60, 100)
+    monkeypatch.setattr(lookups, "MAX_LOOKUP_BYTES", 100_000)
+    assert await offset_for_timestamp(partition, 3) == (50, 0)
     await store.stop()
 
 

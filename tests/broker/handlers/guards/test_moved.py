@@ -40,6 +40,11 @@ from walrusmq.protocol.messages.delete_records import (
 from walrusmq.protocol.messages.describe_producers import TopicRequest
 from walrusmq.protocol.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequestGroup
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from walrusmq.protocol.messages.offset_commit import (
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+)
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from walrusmq.protocol.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic
 from walrusmq.runtime.timing.time_slicer import run_to_end
@@ -196,6 +201,17 @@ async def test_a_member_that_may_be_aiokafka_repeats_a_slow_commit_at_the_same_n
         assert await commit(wire, "b", 7, **named) == 0
         assert await committed(wire, "b") == (7, "")
         assert await member.heartbeat(wire) == ErrorCode.NOT_COORDINATOR
+
+
+def test_only_a_moved_coordinator_makes_a_commit_worth_repeating() -> None:
+    partitions = [OffsetCommitResponsePartition(error_code=code) for code in ErrorCode]
+    response = OffsetCommitResponse(topics=[OffsetCommitResponseTopic(partitions=partitions)])
+    run_to_end(moved._ask_to_repeat(response))
+
+    changes = {
+        code: each.error_code for code, each in zip(ErrorCode, partitions, strict=True) if each.error_code != code
+    }
+    assert changes == {ErrorCode.NOT_COORDINATOR: ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
 
 
 async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_refused(
