@@ -45,7 +45,7 @@ CHECK_EVERY_S = 0.5
 LEADERLESS_CHECKS = 3
 """How many checks must find no leader before the others are asked. An election takes less time."""
 MAX_CHECKS_BETWEEN = 10
-"""While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
+"""While nobody knows a controller, the node first asks at nearly every check, and later once in this many."""
 CHECKS_PER_ANNOUNCEMENT = 2
 """The nodes in ``join`` are greeted once in this many checks.
 
@@ -179,7 +179,7 @@ def controller_in(response: JoinClusterResponse) -> Address | None:
 
 
 class _Outage(NamedTuple):
-    """How long a node has had no controller, counted in checks. It asks about its membership less and less often."""
+    """How long a node has had no controller, counted in checks. See `MAX_CHECKS_BETWEEN` for when it asks."""
 
     checks: int = 0
     checks_between: int = 1

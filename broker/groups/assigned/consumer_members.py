@@ -166,6 +166,11 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         """The member with this instance id, if there is one."""
         return None if instance_id is None else self._by_instance.get(instance_id)
 
+    def named(self, member_id: str, instance_id: str | None) -> ConsumerMember | None:
+        """The member with this id, unless an instance id is given that isn't its own."""
+        member = self._members.get(member_id)
+        return member if member is not None and instance_id in (None, member.instance_id) else None
+
     def require_member(self, member_id: str, instance_id: str | None) -> ConsumerMember:
         """The member that a request comes from. Raises UnknownMemberId, FencedInstanceId.
 

@@ -104,7 +104,7 @@ def _sync(group: ConsumerGroup, request: SyncGroupRequest) -> Steps[SyncGroupRes
 
 def heartbeat(group: ConsumerGroup, request: HeartbeatRequest, to: object, now_ms: int) -> None:
     """Extend a member's session, and tell it to join again if it can move towards its target."""
-    member = group.members.get(request.member_id)
+    member = group.members.named(request.member_id, request.group_instance_id)
     if member is not None and member.classic is not None and member.epoch == request.generation_id:
         group.touch(member, now_ms)  # extend the session now: the request may have to queue
     steps = _heartbeat(group, request)

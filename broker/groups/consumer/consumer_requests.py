@@ -93,7 +93,7 @@ def heartbeat(
     group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest, client: Client, to: object, now_ms: int
 ) -> None:
     """Let a member join, stay or leave. The request has passed `check_heartbeat`. The answer comes as a Reply."""
-    member = group.members.get(request.member_id)
+    member = group.members.named(request.member_id, request.instance_id)
     if member is not None and member.epoch > 0 and request.member_epoch in (member.epoch, member.previous_epoch):
         group.touch(member, now_ms)  # extend the session now: the request may have to queue
     steps = _leave(group, request) if request.member_epoch < 0 else _stay(group, request, client)

@@ -8,7 +8,10 @@ $ kafka-console-producer --bootstrap-server 127.0.0.1:19091 --topic t --sync --c
 ! walrusmq kafka-console-producer: can't read C:\temp (setting ssl.ca.location): No such file or directory
 = exit 1
 $ kafka-console-producer --bootstrap-server 127.0.0.1:19091 --topic t --command-property sasl.usernam=ada
-! walrusmq kafka-console-producer: can't read the properties: line 0 has an unknown property: did you mean sasl.username?
+! walrusmq kafka-console-producer: can't read the properties: --command-property has an unknown property: did you mean sasl.username?
+= exit 1
+$ kafka-console-producer --bootstrap-server 127.0.0.1:19091 --topic t --command-property 'sasl.username={{ API_KEY }}'
+! walrusmq kafka-console-producer: can't read the properties: sasl.username in --command-property has a placeholder: put the value itself there (see `walrusmq kafka-console-producer --help`)
 = exit 1
 $ kafka-topics --list --user ada --password-file password
 | t

@@ -55,6 +55,9 @@ KNOWN = frozenset(
 #: Unknown properties are ignored, since the file may also configure a producer or a consumer. But a name is reported as
 #: a typo if its similarity to a known name, from 0 to 1, reaches this value.
 TYPO_LIKENESS = 0.93
+#: The line number of a property that was given with `FLAG`, and not in a file.
+NO_LINE = 0
+FLAG = "--command-property"
 
 _JAAS_START = re.compile(r"\s*+([\w.$]++)\s++(?i:required|requisite|sufficient|optional)\b")
 _JAAS_OPTION = re.compile(r"""\s*+([\w.-]++)\s*+=\s*+(?:"((?>[^"\\]|\\.)*+)"|'((?>[^'\\]|\\.)*+)'|([\w.$@-]++))""")
@@ -76,14 +79,16 @@ def connection_properties(given: Iterable[tuple[int, str, str]]) -> dict[str, st
         name = SYNONYMS.get(given_name, given_name)
         if name not in KNOWN:
             for meant in difflib.get_close_matches(name, KNOWN, n=1, cutoff=TYPO_LIKENESS):
-                raise UnreadableText(f"line {number} has an unknown property: did you mean {meant}?")
+                place = FLAG if number == NO_LINE else f"line {number}"
+                raise UnreadableText(f"{place} has an unknown property: did you mean {meant}?")
             continue
 
         if name not in SECRETS and (advice := backslash_advice(given_name, text)):
             print(f"warning: {advice}", file=sys.stderr)
         value = text if given_name in VERBATIM else unescaped(text)
         if _PLACEHOLDER.search(value):
-            raise UnreadableText(f"{given_name} on line {number} has a placeholder: put the value itself there")
+            place = f"in {FLAG}" if number == NO_LINE else f"on line {number}"
+            raise UnreadableText(f"{given_name} {place} has a placeholder: put the value itself there")
         found[name] = value.strip() if name in SECRETS else unquoted(re.split(r"\s#", value)[0])
 
     user = found.get("sasl.username", "")

@@ -91,7 +91,7 @@ def _connection_flags(bootstrap: Servers) -> None:
 
 def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> Servers:
     """The brokers' addresses, with the login and TLS. ``own_flags`` are more flags of `bootstrap_option`."""
-    from walrusmq.cli.connecting.client_properties import connection_properties
+    from walrusmq.cli.connecting.client_properties import NO_LINE, connection_properties
 
     context = click.get_current_context()
     words = [
@@ -109,7 +109,8 @@ def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> Servers:
         given += read_entries(path)
     for pair in flags.texts("--command-property"):
         name, _, text = pair.partition("=")
-        given.append((0, name, text if name.endswith(("username", "password")) else text.replace("\\", "\\\\")))
+        escaped = text if name.endswith(("username", "password")) else text.replace("\\", "\\\\")
+        given.append((NO_LINE, name, escaped))
 
     if path is not None or given:
         try:

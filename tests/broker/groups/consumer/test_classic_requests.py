@@ -122,9 +122,24 @@ def test_who_may_beat_and_sync_and_so_stay_a_member(world, fields, heartbeat_cod
             world.modern.beat()
             assert ErrorCode(ask(world, kind(**fields)).error_code).name == code
 
-    world.wait(SESSION_MS - 1 if "group_instance_id" in fields else SESSION_MS * 3 // 4 - 1)
+    world.wait(SESSION_MS * 3 // 4 - 1)
     world.finish()
     assert (world.old.member_id in world.group.members) == (sync_code == "NONE")
+
+
+@pytest.mark.parametrize(
+    ("instance_id", "code"),
+    [(None, "NONE"), ("modern", "NONE"), ("old", "FENCED_INSTANCE_ID"), ("other", "UNKNOWN_MEMBER_ID")],
+)
+def test_a_heartbeat_of_the_new_protocol_that_is_refused_for_its_instance_id_extends_nothing(world, instance_id, code):
+    member_id = world.modern.member_id
+
+    world.wait(SESSION_MS // 2)
+    assert ErrorCode(world.modern.beat(instance_id=instance_id).error_code).name == code
+
+    world.wait(SESSION_MS * 3 // 4)
+    world.finish()
+    assert (member_id in world.group.members) == (code == "NONE")
 
 
 @pytest.mark.parametrize(("version", "answered"), [(0, 0), (3, 3), (4, 3)])
