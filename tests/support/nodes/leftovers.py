@@ -59,12 +59,27 @@ class Owner:
         _owner.reset(self._token)
 
     async def leftovers(self) -> list[str]:
-        """Its tasks that don't end at once, and its timers that would call our code."""
+        """Its tasks that don't end at once, and the work that its timers would start.
+
+        Many timers ring once, to forget something or to end a pause, and nobody cancels them. So each pending timer is
+        rung now. It must neither raise nor start anything that lasts.
+        """
+        await self._let_tasks_end()
+
+        for timer in self._running():
+            if isinstance(timer, asyncio.TimerHandle) and not timer.cancelled():
+                callback, arguments = timer._callback, timer._args
+                timer.cancel()
+                _context_of(timer).run(callback, *arguments)
+
+        await self._let_tasks_end()
+        return [repr(each) for each in self._running()]
+
+    async def _let_tasks_end(self) -> None:
         for _ in range(ENDING_TURNS):
             if not self._running():
                 break
             await asyncio.sleep(0)
-        return [repr(each) for each in self._running()]
 
     def _running(self) -> list[asyncio.Task | asyncio.TimerHandle]:
         scheduled = getattr(asyncio.get_running_loop(), "_scheduled", ())  # uvloop doesn't show its timers

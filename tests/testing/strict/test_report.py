@@ -147,6 +147,7 @@ def test_unrelated():
 def sections_in(said):
     """Each failed test's part of the report."""
     parts = re.split(r"^_+ (test_\w+) _+$", said.partition("= walrus strict =")[0], flags=re.MULTILINE)
+    assert len(parts) > 1, said
     return dict(zip(parts[1::2], parts[2::2], strict=True))
 
 
