@@ -307,7 +307,8 @@ def _common_mechanisms(setup: KafkaSetup, ports: list[Port]) -> frozenset[str] |
 
     choices = {frozenset(mechanisms_in(unquoted(entry.text)) if entry else ()) for entry in entries}
     if len(choices) > 1:
-        raise setup.refusal(given[0], f"applies to one listener, but here all have the same {MECHANISMS}")
+        odd = next(entry for entry in given if entry is not for_all)
+        raise setup.refusal(odd, f"applies to one listener, but here all have the same {MECHANISMS}")
 
     setup.entries[MECHANISMS] = given[0]
     return choices.pop()
