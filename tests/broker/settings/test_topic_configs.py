@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import dataclasses
+from operator import attrgetter
 
 import pytest
 
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.config_rows import ConfigSource, Synonym
+from walrusmq.broker.settings.store_settings import SEAL
 from walrusmq.broker.settings.topic_configs import (
     SHORTEST_SEGMENT_MS,
+    STORED,
+    check_together,
     describe,
     inherited_text,
     log_config,
+    plain_config,
     validate,
 )
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS, TopicDefaults
@@ -274,3 +279,84 @@ def test_the_default_of_every_topic_config_is_in_topic_defaults() -> None:
         "offsets.topic.replication.factor",
         "allow.fewer.replicas",
     }
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "field", "value"),
+    [
+        ("walrus.segment.entries", "7", "max_segment_entries", 7),
+        ("walrus.rotation", "off", "rotates", False),
+        ("max.message.bytes", "7", "max_message_bytes", 7),
+        ("message.timestamp.before.max.ms", "7", "timestamp_before_max_ms", 7),
+        ("message.timestamp.after.max.ms", "7", "timestamp_after_max_ms", 7),
+        ("file.delete.delay.ms", "7", "file_delete_delay_ms", 7),
+        ("min.insync.replicas", "1", "min_insync_replicas", 1),
+        ("unclean.leader.election.enable", "true", "allows_unclean_election", True),
+        ("local.retention.ms", "7", "local_retention_ms", 7),
+        ("local.retention.bytes", "7", "local_retention_bytes", 7),
+    ],
+)
+def test_a_config_changes_only_its_own_field_whether_the_topic_or_the_node_has_it(name, text, field, value) -> None:
+    usual = log_config({}, Settings())
+    expected = dataclasses.replace(usual, **{field: value})
+    assert expected != usual
+
+    assert log_config({name: text}, Settings()) == expected
+    assert log_config({}, Settings.load({TOPIC_CONFIGS[name].node_config or name: text})) == expected
+
+
+STORE = {"remote.storage.url": "file:///bucket"}
+OPT_IN = STORE | {TOPIC_CONFIGS[STORED].node_config: "false"}
+
+
+@pytest.mark.parametrize(
+    ("node", "topic", "usual", "reserved"),
+    [
+        ({}, {}, None, None),
+        ({}, {STORED: "false"}, False, False),
+        ({TOPIC_CONFIGS[STORED].node_config: "false"}, {}, False, False),
+        (STORE, {}, True, True),
+        (STORE, {STORED: "false"}, False, False),
+        (OPT_IN, {}, False, True),
+        (OPT_IN | {"remote.snapshot.interval.ms": "0"}, {}, False, False),
+    ],
+)
+def test_reserved_topics_are_uploaded_for_snapshots_unless_they_opt_out(node, topic, usual, reserved) -> None:
+    settings = Settings.load(node)
+    assert [log_config(topic, settings, is_reserved=each).is_stored for each in (False, True)] == [usual, reserved]
+
+
+@pytest.mark.parametrize(
+    ("seal_ms", "local_bytes", "expected"),
+    [
+        (None, -1, (9000, 2**22)),
+        (0, 0, (9000, 2**20)),
+        (1, 2**21, (SHORTEST_SEGMENT_MS, 2**21)),
+        (5000, 2**23, (5000, 2**22)),
+        (10_000, -2, (9000, 2**22)),
+    ],
+)
+def test_a_store_shortens_only_the_segments_of_users_topics_that_it_gets(seal_ms, local_bytes, expected) -> None:
+    settings = Settings.load(STORE | ({} if seal_ms is None else {SEAL: seal_ms}))
+    topic = {"segment.ms": "9000", "segment.bytes": str(2**22), "local.retention.bytes": str(local_bytes)}
+    limits = attrgetter("segment_ms", "segment_bytes")
+
+    assert limits(log_config(topic, settings)) == expected
+    assert limits(log_config(topic, settings, is_reserved=True)) == (9000, 2**22)
+    assert limits(log_config(topic | {STORED: "false"}, settings)) == (9000, 2**22)
+
+
+def test_configs_may_not_contradict_each_other_or_the_node() -> None:
+    check_together({"min.compaction.lag.ms": "5", "max.compaction.lag.ms": "5", STORED: "false"}, Settings())
+    check_together({STORED: "true"}, Settings.load(STORE))
+
+    with pytest.raises(InvalidConfig, match="conflict"):
+        check_together({"min.compaction.lag.ms": "6", "max.compaction.lag.ms": "5"}, Settings())
+    with pytest.raises(InvalidConfig, match="needs an object store"):
+        check_together({STORED: "true"}, Settings())
+
+
+def test_units_are_read_for_all_names_that_have_one() -> None:
+    names = ("retention.ms", "log.roll.ms", "unknown.ms", "unknown.name")
+    assert [plain_config(name, "2s") for name in names] == ["2000", "2000", "2000", "2s"]
+    assert plain_config("unknown.name", "1e3") == "1e3"
