@@ -1,4 +1,5 @@
 import io
+import itertools
 from pathlib import Path
 
 import pytest
@@ -132,3 +133,21 @@ def test_a_file_region_has_a_length_and_a_repr() -> None:
     region = FileRegion(OpenFile(), position=4096, size=123)
     assert len(region) == 123
     assert repr(region) == "FileRegion(fd=9, position=4096, size=123)"
+
+
+@pytest.mark.parametrize("read_bytes", [1, 2, 3, 5, 9, 13, 29])
+def test_a_reader_knows_whether_it_is_inside_a_frame_and_can_skip_one(read_bytes: int) -> None:
+    bodies = [b"a", b"", b"unwanted" * 5, b"last frame"]
+    frames = [len(body).to_bytes(4) + body for body in bodies]
+    boundaries = set(itertools.accumulate(map(len, frames)))
+    stream = io.BytesIO(b"".join(frames))
+    reader = FrameReader(memoryview(bytearray(64)), 100)
+
+    received = []
+    while count := stream.readinto(reader.buffer(read_bytes)[:read_bytes]):
+        received += [bytes(frame) for frame in reader.frames(count)]
+        assert reader.is_mid_frame == (stream.tell() not in boundaries)
+        if reader.announced_bytes == len(frames[2]):
+            reader.skip()
+
+    assert received == [b"a", b"", b"", b"last frame"]

@@ -1,5 +1,6 @@
 import struct
 from collections.abc import Callable
+from itertools import product
 
 import crc32c as reference
 import pytest
@@ -13,14 +14,18 @@ from walrusmq.protocol.records.header import (
     CONTROL,
     LOG_APPEND_TIME,
     MAX_RECORDS,
+    PLACED,
     TRANSACTIONAL,
     check_batch,
+    codec_in,
+    is_placed,
     pack_place,
     parse_header,
     set_create_time,
     set_log_append_time,
 )
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
+from walrusmq.protocol.records.varints import varint
 
 Forge = Callable[..., bytes]
 T0 = 1_700_000_000_000
@@ -228,3 +233,67 @@ def test_a_mutated_batch_is_refused_or_has_a_consistent_header(data: st.DataObje
 def test_the_error_for_a_control_batch_gives_the_reason(forge: Forge) -> None:
     with pytest.raises(InvalidRecord, match="control"):
         check_batch(memoryview(forge(attributes=CONTROL)))
+
+
+def is_accepted(batch: bytes) -> bool:
+    try:
+        check_batch(memoryview(batch))
+    except InvalidRecord:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("first_bytes", [5, 6, 7, 63, 64, 127, 128, 8191, 8192, 16384])
+def test_plain_records_need_room_for_the_first_one_and_seven_bytes_for_each_other(forge: Forge, first_bytes) -> None:
+    first = varint(first_bytes) + bytes(first_bytes)
+    for count, rest_bytes in product((1, 2, 3), range(16)):
+        batch = forge(first + bytes(rest_bytes), record_count=count, last_offset_delta=count - 1)
+        has_room = rest_bytes == 0 if count == 1 else rest_bytes >= 7 * (count - 1)
+        assert is_accepted(batch) == (has_room and first_bytes >= 6), (count, rest_bytes)
+
+    assert not is_accepted(forge(varint(-first_bytes - 1) + bytes(first_bytes)))
+
+
+@pytest.mark.parametrize(
+    ("body", "is_valid"),
+    [(b"", False), (b"\x80" * 7, False), (b"\x8a\x80\0" + bytes(5), False), (b"\x8c\x80\0" + bytes(6), True)],
+)
+def test_a_padded_length_is_read_like_any_other(forge: Forge, body: bytes, is_valid: bool) -> None:
+    assert is_accepted(forge(body)) == is_valid
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_valid"),
+    [
+        ({}, True),
+        ({"base_offset": -(2**63)}, True),
+        ({"last_offset_delta": 1}, True),
+        ({"body": b"", "record_count": 0}, True),
+        ({"base_offset": 1}, False),
+        ({"base_sequence": -1}, False),
+        ({"producer_id": -2}, False),
+        ({"attributes": TRANSACTIONAL}, False),
+        ({"last_offset_delta": -1}, False),
+        ({"record_count": 0}, False),
+        ({"record_count": -1, "body": b""}, False),
+        ({"body": b"", "record_count": 0, "last_offset_delta": -1}, False),
+        ({"body": b"", "record_count": 0, "attributes": LOG_APPEND_TIME}, False),
+        ({"body": b"", "record_count": 0, "base_offset": 0}, False),
+        ({"last_offset_delta": 1, "base_offset": 0}, False),
+    ],
+)
+def test_only_a_placed_batch_may_have_an_offset_gaps_or_no_records(forge: Forge, fields: dict, is_valid: bool) -> None:
+    assert is_accepted(forge(**{"base_offset": ~7, "base_sequence": PLACED} | fields)) == is_valid
+
+
+def test_an_unchecked_batch_is_looked_at_only_as_far_as_it_goes(forge: Forge) -> None:
+    batch = memoryview(forge(b"", base_offset=-1, base_sequence=PLACED, attributes=LOG_APPEND_TIME | Codec.LZ4))
+
+    assert [is_placed(batch[:size]) for size in (0, 60, 61)] == [False, False, True]
+    assert [codec_in(batch[:size]) for size in (22, 23)] == [None, Codec.LZ4]
+
+
+@pytest.mark.parametrize(("producer_id", "sequence"), list(product((-1, 0), (-1, 0))))
+def test_a_sequence_needs_a_producer_and_a_number(forge: Forge, producer_id: int, sequence: int) -> None:
+    header = parse_header(forge(producer_id=producer_id, base_sequence=sequence))
+    assert header.has_sequence == (producer_id == sequence == 0)

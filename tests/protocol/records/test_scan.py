@@ -159,3 +159,19 @@ def test_a_disk_error_propagates() -> None:
 
     with pytest.raises(OSError, match="Input/output"):
         list(scan_verified(broken, 0, 100))
+
+
+@both_scans
+@pytest.mark.parametrize("block_bytes", [61, 67, 68, 69, 129, 137, 198, 411])
+def test_no_place_of_a_blocks_end_changes_what_is_found(scan: Scan, block_bytes: int, monkeypatch) -> None:
+    for name in ("HEADER_SCAN_BLOCK_BYTES", "VERIFIED_SCAN_BLOCK_BYTES"):
+        monkeypatch.setattr(f"walrusmq.protocol.records.scan.{name}", block_bytes)
+    log, positions = log_of(0, 1, 200, 0, 30, 5)
+
+    for first, start in enumerate(positions):
+        assert outcome(scan, log + encode_batch([], base_offset=6), start) == (positions[first:], None)
+
+    for damaged, start in enumerate(positions[:-1]):
+        for at, wrong in ((16, b"\1"), (10, b"\0\x30"), (9, b"\1")):  # the magic, and too short or long a length
+            changed = log[: start + at] + wrong + log[start + at + len(wrong) :]
+            assert outcome(scan, changed) == (positions[:damaged], start)

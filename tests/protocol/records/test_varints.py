@@ -1,9 +1,11 @@
+import ctypes
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from walrusmq.protocol.errors import InvalidRecord
-from walrusmq.protocol.records.varints import read_varint, varint
+from walrusmq.protocol.records.varints import read_varint, varint, wrap_int64
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.binary(max_size=3), st.binary(max_size=3))
@@ -47,3 +49,9 @@ def test_more_than_64_bits_are_refused(encoded: str) -> None:
 def test_a_truncated_number_is_an_index_error(size: int) -> None:
     with pytest.raises(IndexError):
         read_varint(b"\xff" * size, 0)
+
+
+@pytest.mark.parametrize("middle", [-(2**64), -(2**63), 0, 2**63, 2**64])
+def test_sums_wrap_like_a_signed_machine_word(middle: int) -> None:
+    for number in range(middle - 2, middle + 3):
+        assert wrap_int64(number) == ctypes.c_int64(number).value
