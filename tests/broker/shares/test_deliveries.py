@@ -33,6 +33,7 @@ from support.wire.wire_sharer import (
 from support.wire.wire_transactions import Route, WireProducer
 
 from walrusmq import Admin, Producer
+from walrusmq.broker.groups.share.share_state import ShareKey
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.node import Node
 from walrusmq.broker.shares import led_queue, sessions
@@ -542,3 +543,34 @@ async def test_a_node_that_shuts_down_neither_retries_a_write_nor_loads_a_queue(
 
             (part,) = parts_of(await member.fetch())
             assert part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+@pytest.mark.direct
+async def test_an_operator_sees_and_ends_the_locks_of_just_the_queues_that_they_name(node: Node) -> None:
+    await share_group([node], "other")
+    for index in (0, 1):
+        await put([node], "t", b"0", b"1", b"2", partition=index)
+    topic_id = node.image.topics_by_name["t"].id
+
+    async with await Sharer.at(node, partitions=[0, 1]) as a, await Sharer.at(node, group="other") as b:
+        await a.take(6)
+        await b.take(3)
+        assert await a.acknowledge((0, 0, ACCEPT), (2, 2, ACCEPT), partition=1) == OK
+        shares = node.services.shares()
+
+        assert sorted(shares.queues()) == [
+            (GROUP, "t", 0, 0, 3, 3, 1),
+            (GROUP, "t", 1, 1, 1, 1, 1),
+            ("other", "t", 0, 0, 3, 3, 1),
+        ]
+        assert (shares.delivery_counts(GROUP, "t", 1), shares.runs("other", "t", 1)) == ({1: 1}, None)
+        assert [shares.count_locked(ShareKey(GROUP, topic_id, index)) for index in range(3)] == [3, 1, 0]
+
+        places = [("u",), ("t", 0, 1), ("t", 0), ()]
+        assert [shares.expire_locks(GROUP, *place) for place in places] == [0, 1, 2, 1]
+
+        key = ShareKey("other", topic_id, 0)
+        state_epoch = shares._queues[key].state_epoch
+        for voided, locked in ((state_epoch - 1, 3), (state_epoch, 0), (state_epoch, 0)):
+            shares.void(key, voided)
+            assert shares.count_locked(key) == locked

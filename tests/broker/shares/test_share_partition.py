@@ -332,3 +332,50 @@ def test_one_request_may_acknowledge_each_record_of_the_largest_window_different
     kinds = [1, 2] * (MAX_WINDOW // 2)
     batch = AcknowledgementBatch(first_offset=0, last_offset=MAX_WINDOW - 1, acknowledge_types=kinds)
     assert len(acknowledgements_of([batch], has_renewals=False)) == MAX_WINDOW
+
+
+@pytest.mark.parametrize(
+    ("stored", "max_records", "reach"),
+    [
+        ([], 10, 10),
+        ([], 500, 100),
+        ([(0, 4, 0, 1)], 3, 3),
+        ([(0, 4, 0, 1)], 8, 8),
+        ([(0, 1, 0, 1), (2, 201, 2, 0), (202, 205, 0, 1)], 3, 203),
+        ([(0, 1, 0, 1), (2, 202, 2, 0), (203, 205, 0, 1)], 3, 2),
+        ([(0, 1, 0, 1), (2, 201, 2, 0)], 3, 203),
+        ([(0, 1, 0, 1), (2, 202, 2, 0)], 3, 2),
+        ([(0, 1, 0, 1), (2, 98, 3, 1)], 9, 100),
+        ([(0, 1, 0, 1), (2, 99, 3, 1)], 9, 2),
+    ],
+)
+def test_a_read_passes_few_unavailable_records_and_ends_with_the_window(stored, max_records: int, reach: int) -> None:
+    assert SharePartition(0, stored, RULES, Counts()).reach(max_records) == reach
+
+
+@pytest.mark.parametrize(
+    ("limit", "sizes"), [(2, [64, 64]), (3, [64, 64, 1]), (10, [64] * 5 + [32, 16, 8, 4, 1]), (11, [64] * 6 + [32, 16])]
+)
+def test_the_second_half_of_the_deliveries_halves_what_one_fetch_gets(limit: int, sizes: list[int]) -> None:
+    for deliveries, size in enumerate(sizes):
+        state = SharePartition(
+            0, [(0, 63, State.AVAILABLE, deliveries)], RULES._replace(delivery_limit=limit), Counts()
+        )
+        assert state.acquire("a", 64, None, 0) == [(0, size - 1, deliveries + 1)]
+
+
+def test_a_record_that_is_put_back_after_the_limit_was_lowered_gets_one_more_delivery() -> None:
+    state = SharePartition(0, [(0, 0, State.AVAILABLE, 3)], RULES, Counts())
+    state.acquire("a", 1, None, 0)
+    state.rules = RULES._replace(delivery_limit=2)
+
+    state.acknowledge("a", [(0, 1, Verdict.PUT_BACK)], 0)
+    assert state.acquire("a", 1, None, 0) == [(0, 0, 2)]
+
+
+def test_what_the_log_has_deleted_is_no_backlog_and_only_unfinished_records_count_as_lost() -> None:
+    counts = Counts()
+    state = SharePartition(10, [(12, 15, State.DONE, 0)], RULES, counts)
+    assert [state.backlog(start, 20) for start in (0, 11, 14, 18, 25)] == [6, 5, 4, 2, 0]
+
+    assert (state.skip_deleted(11), state.skip_deleted(18), counts.deleted) == (1, 3, 4)
