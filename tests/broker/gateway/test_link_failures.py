@@ -303,3 +303,40 @@ async def test_a_stop_ends_the_checks_for_free_memory(gateway, context):
     older.release()
     await asyncio.sleep(1)
     assert not granted.done()
+
+
+@pytest.mark.parametrize("is_short", [False, True])
+@with_scripted_nodes
+async def test_while_memory_is_short_a_link_reads_little_of_a_response_that_may_be_long(gateway, context, is_short):
+    def read_bytes():
+        return len(context.links.to(2).get_buffer(-1))
+
+    gateway.script(2, lambda _: asyncio.sleep(1))
+    asking = asyncio.create_task(echo(context))
+    await asyncio.sleep(0.1)
+    gateway.forwarder.response_memory.is_short = is_short
+    assert read_bytes() == (link.SHORT_RECEIVE_BYTES if is_short else link.RECEIVE_BYTES)
+
+    await asking
+    assert read_bytes() == link.RECEIVE_BYTES, "no response is due"
+
+
+@with_scripted_nodes
+async def test_a_greeting_is_not_taken_for_the_response_of_the_request_behind_it(gateway, context):
+    gateway.forwarder.response_memory.is_short = True
+    gateway.silent.add(2)
+    asking = asyncio.create_task(echo(context))
+    await asyncio.sleep(0.1)
+
+    assert len(context.links.to(2).get_buffer(-1)) == link.RECEIVE_BYTES
+    asking.cancel()
+
+
+@with_scripted_nodes
+async def test_a_long_response_counts_for_its_own_request_and_not_for_the_next(gateway, context):
+    other = gateway.context(gateway.connect(), 5)
+    other.links = context.links
+
+    await asyncio.gather(echo(context, bytes(100_000)), echo(other))
+
+    assert (context.account.held_bytes // 1000, other.account.held_bytes) == (100, 0)

@@ -1,8 +1,10 @@
 """The requests for delegation tokens get the answers of a Kafka 4.4 without a token secret."""
 
 import pytest
+from support.metadata.handler_fakes import FakeNode, answer
 from support.nodes.embedded import Wire, running_node
 
+from walrusmq.broker.handlers.create_delegation_token import create_delegation_token
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_delegation_token import CreatableRenewers, CreateDelegationTokenRequest
 from walrusmq.protocol.messages.describe_delegation_token import DescribeDelegationTokenRequest
@@ -38,3 +40,25 @@ async def test_each_request_is_refused(tmp_path, name, code, time_ms):
             response = await wire.ask(request, 2)
             assert (response.error_code, response.expiry_timestamp_ms) == (code, time_ms)
         assert (await wire.ask(DescribeDelegationTokenRequest(owners=None), 3)).error_code == code
+
+
+@pytest.mark.parametrize(
+    ("version", "owner", "named", "requester"),
+    [
+        (2, (None, None), ("User", "ada"), ("", "")),
+        (3, (None, None), ("User", "ada"), ("User", "ada")),
+        (3, ("Group", ""), ("User", "ada"), ("User", "ada")),
+        (3, ("Group", "all"), ("Group", "all"), ("User", "ada")),
+        (3, (None, "carl"), ("", "carl"), ("User", "ada")),
+    ],
+)
+def test_a_refusal_names_the_owner_and_the_requester_with_their_types(version, owner, named, requester):
+    request = CreateDelegationTokenRequest(renewers=[CreatableRenewers(principal_type="User", principal_name="bob")])
+    if version >= 3:
+        request.owner_principal_type, request.owner_principal_name = owner
+
+    response = answer(create_delegation_token, request, FakeNode(), version, principal="User:ada")
+
+    assert response.error_code == ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED
+    assert (response.principal_type, response.principal_name) == named
+    assert (response.token_requester_principal_type, response.token_requester_principal_name) == requester

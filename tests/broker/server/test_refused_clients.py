@@ -7,7 +7,13 @@ import pytest
 from support.wire.raw_client import RawClient
 
 from walrusmq.blocking import Admin
-from walrusmq.broker.server.refused_clients import MAX_CLIENTS, REMEMBERED_S, USUAL_ATTEMPTS, RefusedClients
+from walrusmq.broker.server.refused_clients import (
+    MAX_CLIENTS,
+    MAX_REASON_LENGTH,
+    REMEMBERED_S,
+    USUAL_ATTEMPTS,
+    RefusedClients,
+)
 from walrusmq.cli import main
 from walrusmq.client import ConnectError
 from walrusmq.protocol.error_codes import ErrorCode
@@ -84,3 +90,16 @@ def test_a_client_is_forgotten_after_a_while_and_beyond_the_limit():
 
     now_s += REMEMBERED_S
     assert [client.host for client in refused.find_lasting()] == [f"host-{MAX_CLIENTS}"]
+
+
+@pytest.mark.parametrize(("pause_s", "counts"), [(REMEMBERED_S, [USUAL_ATTEMPTS]), (REMEMBERED_S + 1, [])])
+def test_refusals_add_up_unless_they_are_far_apart(pause_s, counts):
+    now_s = 0.0
+    refused = RefusedClients(lambda: now_s)
+
+    for number in range(USUAL_ATTEMPTS):
+        assert refused.find_lasting() == []
+        now_s += pause_s
+        refused.add("host", "x" * MAX_REASON_LENGTH + str(number))
+
+    assert [client.count for client in refused.find_lasting()] == counts

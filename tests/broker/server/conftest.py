@@ -1,0 +1,1 @@
+from support.nodes.played_sockets import port  # noqa: F401 (a fixture)
