@@ -12,11 +12,11 @@ from walrusmq.client import decoding, encoding
 from walrusmq.client.decoding import decode_records
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import InvalidRecord
+from walrusmq.protocol.records.batch import Producer, decode_batch
 from walrusmq.protocol.records.batch import Record as PlainRecord
-from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.batch import encode_batch as encode_plainly
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.protocol.records.header import BatchHeader
+from walrusmq.protocol.records.header import LOG_APPEND_TIME, PLACED, BatchHeader
 from walrusmq.protocol.records.record_bytes import unpack
 
 START = 1_700_000_000_000
@@ -163,3 +163,120 @@ def test_records_with_unique_keys_varied_values_and_a_header_are_decoded_in_runs
     records = [(START + at // 9, b"order-%d" % at, bytes(50 + at % 99), (("id", b"%08d" % at),)) for at in range(900)]
     monkeypatch.delattr(decoding, "_decode_each")
     assert [each[3:] for each in decode("t", 0, *unpack(encode_batch(records, Codec.NONE, -1, -1, -1)))] == records
+
+
+def numbered(records: list[tuple], step: int = 1) -> list[PlainRecord]:
+    return [PlainRecord(number * step, *record) for number, record in enumerate(records)]
+
+
+def portions_of(records: list[PlainRecord], monkeypatch) -> list[int]:
+    """The sizes of the decoded lists, which are negative if their records were decoded one by one."""
+    single = []
+    decode_each = decoding._decode_each
+
+    def note_single(*arguments):
+        decoded, end = decode_each(*arguments)
+        single.append(decoded[0].offset)
+        return decoded, end
+
+    monkeypatch.setattr(decoding, "_decode_each", note_single)
+    portions = list(decode_records("t", 0, *unpack(encode_plainly(records))))
+
+    assert [each[2:] for portion in portions for each in portion] == records
+    return [-len(portion) if portion[0].offset in single else len(portion) for portion in portions]
+
+
+SHAPES = {
+    "equal": lambda _: (START, None, b"v", ()),
+    "equal, with long keys": lambda _: (START, bytes(64), b"", ()),
+    "equal, with long values": lambda _: (START, b"", bytes(8192), ()),
+    "times on both sides of the first": lambda at: (START + (at % 3) * (at % 2 * 2 - 1), bytes(64), b"", ()),
+    "varied values": lambda at: (START, None, bytes(at % 9), ()),
+    "varied keys": lambda at: (START, bytes(at % 9), bytes(100), ()),
+    "empty keys": lambda at: (START, b"", bytes(70 + at % 9), ()),
+    "headers": lambda at: (START, None, b"", (("a", None), ("", b"%03d" % at))),
+    "the longest headers": lambda _: (START, None, b"", (("", bytes(decoding.MAX_RUN_HEADERS_BYTES - 4)),)),
+}
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize(("count", "portions"), [(15, [-15]), (16, [16]), (79, [64, -15]), (600, [64, 512, 24])])
+def test_similar_records_form_runs_that_end_where_the_offsets_get_wider(shape, count, portions, monkeypatch) -> None:
+    records = [SHAPES[shape](at) for at in range(count)]
+    assert portions_of(numbered(records), monkeypatch) == portions
+
+
+@pytest.mark.parametrize("shape", ["equal", "varied values", "headers"])
+@pytest.mark.parametrize("odd", [(START, b"k", None, ()), (START, None, bytes(9000), (("b", None), ("", b"abc")))])
+def test_a_run_ends_at_an_odd_record_and_the_next_begins_soon_after(shape, odd, monkeypatch) -> None:
+    records = [odd if at == 16 else SHAPES[shape](at) for at in range(64)]
+    assert portions_of(numbered(records), monkeypatch) == [16, -16, 32]
+
+
+def test_runs_are_looked_for_less_often_after_failures_and_begin_short(monkeypatch) -> None:
+    records = [(START, None, None if at < 100 else b"v", ()) for at in range(700)]
+    assert portions_of(numbered(records), monkeypatch) == [-16, -128, 32, 512, -12]
+
+
+def test_times_of_two_bytes_form_a_run_too(monkeypatch) -> None:
+    records = [(START + (at >= 64) * (100 + at), bytes(64), b"", ()) for at in range(100)]
+    assert portions_of(numbered(records), monkeypatch) == [64, 36]
+
+
+@pytest.mark.parametrize("size", [0, 1, 56, 57, 58, 63, 64, 65, 127, 128, 8184, 8185, 8191, 8192])
+def test_single_records_are_read_on_both_sides_of_each_width(size: int, monkeypatch) -> None:
+    blob = bytes(size)
+    records = [
+        (START, blob, None, ()),
+        (START + size, None, blob, ()),
+        (START - size, None, None, (("n" * size, None), ("", blob))),
+        (START - size - 1, None, None, (("", None),) * min(size, 65)),
+    ]
+    assert portions_of(numbered(records, max(size, 1)), monkeypatch) == [-4]
+
+
+def test_the_brokers_time_replaces_those_of_the_records_and_is_marked() -> None:
+    records = numbered([(START + at, None, b"", ()) for at in range(20)])
+    header, body = unpack(encode_plainly(records, flags=LOG_APPEND_TIME, max_timestamp=5))
+
+    times = {(type(each.timestamp), each.timestamp) for each in decode("t", 0, header, body)}
+    assert times == {(decoding.LogAppendTime, 5)}
+    assert [[each.offset for each in some] for some in decoding.decode_first("t", 0, header, body)] == [[0]]
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        (b"\x0c\0\0\0\1\1\0\0", "1 bytes after the last"),
+        (b"\x0e\0\0\0\1\1\0\0", "by 1 bytes"),
+        (b"\x10\0\0\0\1\1\2\1\1", "has no name"),
+    ],
+)
+def test_a_record_that_does_not_add_up_is_refused_with_the_reason(body: bytes, reason: str) -> None:
+    header, _ = unpack(encode_plainly(numbered([(START, None, None, ())])))
+    with pytest.raises(InvalidRecord, match=reason):
+        decode("t", 0, header, body)
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4])
+@pytest.mark.parametrize("offsets", [[], [5], [6], [5, 6], [5, 7], [6, 7], [5, 9000]])
+def test_a_batch_is_that_of_the_plain_codec_unless_compression_saves_nothing(offsets: list[int], codec: Codec) -> None:
+    records = [PlainRecord(offset, START - offset, None, bytes(offset)) for offset in offsets]
+    flat = [field for each in records for field in (each.timestamp, None, each.value, encoding.NO_HEADERS)]
+    used = codec if 9000 in offsets else Codec.NONE
+
+    placed = encode_plainly(records, codec=used, producer=Producer(-1, -1, PLACED), base_offset=5, last_offset=9001)
+    assert (
+        encoding.encode_placed_batch(flat, codec, offsets, range(5, 9002)) == (~5).to_bytes(8, signed=True) + placed[8:]
+    )
+
+    if records:
+        plain = encode_plainly(
+            numbered([each[1:] for each in records]), codec=used, producer=Producer(1, 2, 3), flags=16
+        )
+        assert encoding.encode_batch(flat, codec, 1, 2, 3, 16) == plain
+
+
+def test_a_records_size_counts_its_key_value_and_headers() -> None:
+    sizes = [encoding.size_of((START, *fields)) for fields in ((None, None, b"\0"), (b"k", b"va", b"four"))]
+    assert sizes == [encoding.RECORD_OVERHEAD_BYTES, encoding.RECORD_OVERHEAD_BYTES + 6]
