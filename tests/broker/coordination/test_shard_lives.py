@@ -204,6 +204,15 @@ async def test_a_load_that_fails_because_the_partition_has_moved_ends_quietly(be
     assert await bench.after(60) == ["1 unload 0"]
 
 
+async def test_a_stop_cancels_the_loads(bench, build):
+    node = build()
+    node.log.read_s = 1
+    node.shards.start()
+
+    await node.shards.stop()
+    assert await bench.after(60) == []
+
+
 def replace_image(node, change):
     """Apply a change as a snapshot of the metadata does: without its commands."""
     node.sees_commands = False

@@ -159,3 +159,16 @@ def test_batches_must_ascend_stay_within_the_log_and_reach_the_wanted_offset(off
 def test_an_appends_error_becomes_one_that_clients_expect_from_a_coordinator(kind, expected):
     error = coordinator_error(kind("why"))
     assert (type(error), str(error)) == (expected, "why")
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+async def test_only_a_durable_topic_waits_for_a_sync_that_its_records_do_not_need(tmp_path, is_durable):
+    async with running_node(tmp_path, fsync="interval", fsync_interval_ms=3_600_000) as node:
+        log = StateLog(TOPIC._replace(is_durable=is_durable), node._parts, node.led)
+        await log.make()
+        await append(log, b"0")
+        assert log.open(0).log.synced_offset == is_durable
+
+        await append(StateLog(TOPIC, node._parts, node.led), b"left by a killed process")
+        assert await offsets(log, 0, None) == [0, 1]
+        assert log.open(0).log.synced_offset == 2 * is_durable

@@ -6,8 +6,12 @@ import time
 
 import pytest
 
+from walrusmq.broker.registry import parsing
+from walrusmq.broker.registry.content import Content, Reference
 from walrusmq.broker.registry.errors import Refused
-from walrusmq.broker.registry.parsing import Parser
+from walrusmq.broker.registry.parsing import Parser, source_of
+from walrusmq.broker.registry.records import schema_record
+from walrusmq.broker.registry.shard import RegistryShard
 from walrusmq.broker.registry.worker_process import WorkerProcess
 from walrusmq.schemas.avro import AvroSchema
 from walrusmq.schemas.limits import MAX_DEPTH
@@ -88,3 +92,49 @@ def test_the_process_ends_with_its_input():
     worker._requests.close()
     assert worker._process.wait(60) == 0
     worker.close()
+
+
+def referring(*subjects, schema_type="AVRO"):
+    return Content(schema_type, "text", tuple(Reference(f"n{at}", each, 1) for at, each in enumerate(subjects)))
+
+
+def diamond():
+    """In the context ``.c``, ``left`` and ``right`` both refer to ``bottom``."""
+    shard = RegistryShard()
+    for number, (name, targets) in enumerate({"bottom": [], "left": ["bottom"], "right": ["bottom"]}.items(), 1):
+        content = referring(*targets)
+        shard.replay(schema_record(f":.c:{name}", 1, number, content.guid(), content), number, -1)
+    return shard
+
+
+def test_a_schema_that_is_referred_to_twice_is_gathered_once_and_only_the_top_is_new():
+    source = source_of(diamond(), ".", referring(":.c:left", ":.c:right"), is_new=True)
+    left, right = source.references.values()
+
+    assert left.references["n0"] is right.references["n0"]
+    assert [(each.size_bytes, each.is_new) for each in (source, left, right)] == [(16, True), (8, False), (4, False)]
+    assert not source_of(diamond(), ".c", referring("left")).is_new
+
+
+@pytest.mark.parametrize(
+    ("limit", "needed"), [("MAX_DEPTH", 2), ("MAX_LINKS", 4), ("MAX_SOURCE_BYTES", 16), ("MAX_REFERENCES", 2)]
+)
+def test_references_are_limited_in_depth_number_and_size(monkeypatch, limit, needed):
+    monkeypatch.setattr(parsing, limit, needed)
+    assert source_of(diamond(), ".c", referring("left", "right"))
+
+    monkeypatch.setattr(parsing, limit, needed - 1)
+    with pytest.raises(Refused, match="its references are limited"):
+        source_of(diamond(), ".c", referring("left", "right"))
+
+
+@pytest.mark.parametrize(
+    ("content", "why"),
+    [
+        (referring(":.:left"), "version 1 of subject ':.:left', which doesn't exist"),
+        (referring("left", schema_type="JSON"), "it is JSON, but its reference 'n0' is AVRO"),
+    ],
+)
+def test_a_reference_must_exist_and_have_the_same_format(content, why):
+    with pytest.raises(Refused, match=why):
+        source_of(diamond(), ".c", content)
