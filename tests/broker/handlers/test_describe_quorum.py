@@ -1,15 +1,22 @@
-"""DescribeQuorum: a quorum of one."""
+"""DescribeQuorum: the members of the metadata log."""
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from support.metadata.handler_fakes import FakeNode, answer
 from support.nodes.embedded import Wire, create_topic, running_node
+from support.timing.clocks import MovedClock
 
+from walrusmq.broker.handlers.describe_quorum import describe_quorum
+from walrusmq.consensus.raft.configuration import QuorumMember
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic
+from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse, MemberState
 
 METADATA = "__cluster_metadata"
 
@@ -66,3 +73,28 @@ async def test_an_empty_request_gets_an_empty_response(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         response = await wire.ask(asking(), 2)
         assert (response.error_code, response.topics) == (0, [])
+
+
+def test_members_are_described_with_their_role_their_address_and_when_they_last_caught_up() -> None:
+    members = [
+        MemberState(node_id=1, is_voter=True, log_end=9, heard_ms_ago=0, has_committed=True),
+        MemberState(node_id=2, is_voter=True, log_end=7, heard_ms_ago=300),
+        MemberState(node_id=3, has_committed=True),
+    ]
+    node = FakeNode()
+    node.clock = MovedClock(1000)
+    node.describe_members = lambda: asyncio.sleep(0, DescribeMembersResponse(members=members))
+    configuration = SimpleNamespace(members=[QuorumMember(2, "two", 9093, True)])
+    node.log = SimpleNamespace(is_alone=False, core=SimpleNamespace(configuration=configuration))
+
+    response = answer(describe_quorum, asking((METADATA, [0])), node, 2)
+
+    (log,) = response.topics[0].partitions
+    assert [
+        [
+            (each.replica_id, each.log_end_offset, each.last_fetch_timestamp, each.last_caught_up_timestamp)
+            for each in role
+        ]
+        for role in (log.current_voters, log.observers)
+    ] == [[(1, 9, 1000, 1000), (2, 7, 700, -1)], [(3, 0, -1, -1)]]
+    assert [(each.node_id, at.host, at.port) for each in response.nodes for at in each.listeners] == [(2, "two", 9093)]

@@ -9,6 +9,7 @@ from walrusmq.broker.server import listener
 from walrusmq.broker.server.listener import (
     ALONE_FOR_S,
     IDLE_SEARCH_S,
+    MAX_ONE_RECORD_CONNECTIONS,
     READS_PER_CHECK,
     SHORT_MEMORY_TIMEOUT_S,
     TURN_S,
@@ -64,6 +65,7 @@ async def test_a_short_idle_time_is_checked_more_often(port):
 async def test_the_time_in_which_the_process_was_frozen_is_not_idle_time(port):
     port.limit(idle_ms=10_000)
     port.awake.start()
+    port.time.block(50)
     await port.listener.accept()
     early, late = port.connect(), port.connect()
     await asyncio.sleep(4.5)
@@ -73,7 +75,7 @@ async def test_the_time_in_which_the_process_was_frozen_is_not_idle_time(port):
     newcomer = port.connect()
     await asyncio.sleep(30)
 
-    assert ends_s(early, late, newcomer) == pytest.approx([110.5, 115, 115], abs=0.8)
+    assert ends_s(early, late, newcomer) == pytest.approx([160.5, 165, 165], abs=0.8)
 
 
 async def test_a_client_that_has_left_behind_its_long_poll_is_dropped_unless_it_produces(port):
@@ -326,3 +328,23 @@ async def test_requests_queue_once_reading_has_held_the_event_loop_for_a_turn(po
     await settled()
     clients[0].send(request())
     assert (len(port.order), port.listener.slice_s) == (len(clients) + 1, FIRST_S)
+
+
+async def test_many_cheap_requests_in_one_iteration_do_not_queue(port):
+    clients = [port.connect() for _ in range(3 * READS_PER_CHECK)]
+
+    for _ in range(2):
+        for client in clients:
+            client.send(request())
+        assert all(len(client.begun) == len(clients[0].begun) for client in clients)
+        await asyncio.sleep(2 * TURN_S)
+
+
+async def test_only_the_latest_connections_with_one_record_are_remembered(port):
+    for number in range(MAX_ONE_RECORD_CONNECTIONS + 1):
+        client = port.connect()
+        client.connection.activity.only_topic = str(number)
+        client.abort()
+    await settled()
+
+    assert port.listener.one_record_connections[0].topic == "1"

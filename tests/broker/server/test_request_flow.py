@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import mmap
 import random
 from types import SimpleNamespace
 
@@ -425,3 +426,72 @@ async def test_a_closed_connection_is_remembered_only_if_it_has_written_one_reco
     remembered = OneRecordConnection(opened_at, "User:ANONYMOUS", "192.0.2.7", "", "t", "")
     assert list(port.listener.one_record_connections) == [remembered]
     assert (brief.connection.peer_port, brief.connection.local_host) == (1, "192.0.2.100")
+
+
+@pytest.mark.parametrize("first", [request(1, waits=True), write(1)], ids=["a long poll", "a write"])
+async def test_a_request_that_arrives_alone_waits_for_the_one_before_it(port, first):
+    client = port.connect()
+
+    client.send(first)
+    client.send(request(2))
+
+    assert (port.order, client.connection.outgoing.is_exclusive) == ([1], first != write(1))
+
+
+async def test_a_backlog_is_safe_from_the_next_read_and_is_copied_again_only_once_it_has_shrunk(port):
+    client, other = port.connect(), port.connect()
+    frames = [request(number, waits=True, size=RECEIVE_BUFFER_BYTES // 16 - 4) for number in range(16)]
+    client.send(*frames)
+    other.send(request(255, size=RECEIVE_BUFFER_BYTES - 4))
+
+    held = []
+    for number in range(4):
+        held.append(len(client.connection._backlog.obj) // len(frames[0]))
+        client.answer(number)
+        await settled()
+
+    assert (held, client.begun == frames[:5]) == ([15, 15, 13, 13], True)
+
+
+async def test_a_request_that_is_too_large_for_the_pool_waits_without_a_copy(port):
+    client, frame = port.connect(), write(2, size=LARGEST_POOLED_BYTES - 3)
+    client.send(request(1, waits=True), frame)
+    assert isinstance(client.connection._backlog.obj, mmap.mmap)
+
+    client.answer(1)
+    await settled()
+    assert client.begun[1] == frame
+
+
+@pytest.mark.parametrize(
+    ("has_logged_in", "count", "is_cut_off"), [(False, 2, False), (False, 3, True), (True, 3, False)]
+)
+async def test_before_its_login_a_client_may_queue_twice_the_frame_limit(port, has_logged_in, count, is_cut_off):
+    client = port.connect()
+    client.connection.login = SimpleNamespace(has_logged_in=has_logged_in, end=lambda: None)
+    client.connection.max_frame_bytes = len(request())
+
+    client.send(request(waits=True), request() * count)
+
+    assert (client.end is not None) == is_cut_off
+
+
+@pytest.mark.parametrize("is_closing", [False, True])
+async def test_reading_resumes_after_a_pause_unless_the_connection_is_closing(port, is_closing):
+    client = port.connect()
+    client.send(write(1))
+    client.connection.mute(1)
+    if is_closing:
+        client.connection.close_in_order(None)
+
+    client.send(write(2))
+    await asyncio.sleep(2)
+
+    assert (port.order, client.is_reading) == (([1], False) if is_closing else ([1, 2], True))
+
+
+async def test_a_new_connection_assumes_nothing_about_its_client(port):
+    connection = port.connect().connection
+
+    assert not any([connection.is_from_gateway, connection.is_librdkafka, connection.stalls_at_new_leader])
+    assert (connection.stalled_commit_s, connection.refused_shards, connection.software_version) == (None, {}, "")
