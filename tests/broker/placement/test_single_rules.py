@@ -473,3 +473,24 @@ def test_a_survey_names_the_pools_in_which_a_node_is_far_off(bench, name, option
 
     assert found.uneven == [(pool, True, {1: count, 2: 0})] * bool(pool)
     assert list(found.misplaced_by_hand) == [name] * is_misplaced
+
+
+@pytest.mark.parametrize(("unproven", "next_leader"), [(set(), 2), ({2}, None)])
+def test_a_reassignment_hands_the_lead_to_its_first_node_once_that_is_proven(bench, unproven, next_leader):
+    partition = create(bench.build(), "t", 1, 3)
+    partition.assign((2, 1), 2, is_reassignment=True)
+
+    found = wanted_change(bench.image, partition, config_of(bench)(bench.image.topic("t")), unproven)
+
+    assert found == (next_leader and Change(RolloverReason.REASSIGNED, next_leader))
+
+
+@pytest.mark.parametrize(
+    ("holders", "changes", "moving_bytes"),
+    [((1, 2), "", 100), ((1, 3), "", 0), ((1, 2), "3dead 4draining", 0), ((1, 2, 3), "", 0)],
+)
+def test_a_segment_counts_as_moving_only_if_a_willing_node_would_add_a_rack(bench, holders, changes, moving_bytes):
+    create(bench.build(4, racks="aabb"), "t", 1, 3, sealed=[(holders, 100)]).assigned = (1, 3)
+    change_nodes(bench, changes)
+
+    assert run_to_end(survey(bench.image, config_of(bench))).moving_bytes == moving_bytes
