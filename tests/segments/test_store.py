@@ -12,7 +12,10 @@ from pathlib import Path
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.disks.open_files import WatchedFiles
+from support.segments.appends import refusal, send
+from support.segments.neighbours import Followers
 from support.segments.segment_stores import (
+    NOW_MS,
     TOPIC_ID,
     Image,
     StillClock,
@@ -28,12 +31,15 @@ from support.segments.segment_stores import (
 )
 from support.waiting import until
 
+from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.system import system
+from walrusmq.segments import folders
 from walrusmq.segments.leader.sealing import seal
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 from walrusmq.segments.store import SegmentStore
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -352,3 +358,102 @@ async def test_releasing_a_partition_keeps_only_segments_with_records(tmp_path: 
     store.release(TOPIC_ID, 0)
     await store.stop()
     assert {path.name for path in folder.iterdir()} == {"0000000001.log", "topic"}
+
+
+@pytest.mark.parametrize(
+    ("node_id", "holders", "stored_key", "holds", "alone"),
+    [
+        (None, (2, 3), "key", True, True),
+        (1, (1,), "", True, True),
+        (1, (1,), "key", True, False),
+        (1, (2, 1), "", True, False),
+        (1, (2,), "", False, False),
+    ],
+)
+async def test_a_store_knows_whether_it_has_a_segment_and_whether_anybody_else_has(
+    store, node_id, holders, stored_key, holds, alone
+) -> None:
+    store.node_id = node_id
+    segment = SealedSegment(1, 1, 0, 0, 10, 700, 5, 0, holders, stored_key=stored_key)
+
+    assert (store.holds(segment), store.holds_alone(segment)) == (holds, alone)
+
+
+@pytest.mark.parametrize("was_restarted", [False, True])
+async def test_a_leader_that_steps_down_becomes_a_stopped_follower_with_its_producers(tmp_path, was_restarted) -> None:
+    store = a_store(tmp_path)
+    partition = Followers(store, Durability.BATCH).partition
+    append(partition, "a", producer=Producer(7, 0, 0))
+    if was_restarted:
+        await store.stop()
+        store = a_store(tmp_path)
+        partition = Followers(store, Durability.BATCH).partition
+
+    store.step_down(partition)
+
+    replica = store.followed.get((TOPIC_ID, 0))
+    assert (store.get(TOPIC_ID, 0), type(partition.gone_error())) == (None, NotLeaderOrFollower)
+    assert (replica.is_stopped, replica.log.end_offset, replica.producers.knows(7, NOW_MS)) == (True, 1, True)
+    assert (store.found_of([TOPIC_ID])[0], store.found_of([bytes(16)])) == ((TOPIC_ID, 0), [])
+
+    store.remove(TOPIC_ID, 0)
+    assert store.found_of([TOPIC_ID]) == []
+    await store.stop()
+    assert os.listdir(tmp_path / "topics") == []
+
+
+async def test_a_released_partition_keeps_the_files_of_a_segment_that_it_has_agreed_to_follow(virtual_time, store):
+    partition = a_partition(store)
+    await append_durably(partition, "x", producer=Producer(7, 0, 0))
+    await store.accept_offer("t", TOPIC_ID, 0, 2, 1, encode_snapshot(partition.producers.snapshot(NOW_MS)))
+
+    store.release(TOPIC_ID, 0)
+    await asyncio.sleep(1)
+
+    assert store.files.exists(partition.log.folder.file(2, "producers"))
+
+
+async def test_a_released_partition_is_found_again_with_its_records(store) -> None:
+    await append_durably(a_partition(store), "x")
+    a_partition(store, index=1)
+
+    for index in range(2):
+        store.release(TOPIC_ID, index)
+
+    assert store.found_of([TOPIC_ID]) == [(TOPIC_ID, 0)]
+    assert values(read_all(a_partition(store))) == [b"x"]
+
+
+async def test_a_partition_that_vanishes_is_set_aside_only_if_it_has_files(store) -> None:
+    await append_durably(a_partition(store), "x")
+    empty = a_partition(store, index=1)
+    empty.stop()
+    waiting = send(store, empty, "y")
+    await asyncio.sleep(0)
+
+    for index in range(3):
+        store.set_aside(TOPIC_ID, index)
+
+    assert isinstance(await refusal(waiting), UnknownTopicOrPartition)
+    assert (len(store), store.names_set_aside()) == (0, [f"topics/set-aside/{TOPIC_ID.hex()}-0"])
+
+
+async def test_a_new_expiry_of_producers_applies_to_open_partitions_and_later_ones(store) -> None:
+    partitions = [a_partition(store)]
+    store.forget_producers_after(1000)
+    partitions.append(a_partition(store, index=1))
+
+    for partition in partitions:
+        append(partition, "x", producer=Producer(7, 0, 0))
+        assert [partition.producers.knows(7, NOW_MS + later_ms) for later_ms in (999, 1000)] == [True, False]
+
+
+async def test_a_stop_without_time_leaves_a_deleted_topics_folder_to_the_next_start(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(folders, "STOP_REMOVALS_S", 0)
+    store = a_store(tmp_path)
+    await append_durably(a_partition(store), "x")
+
+    store.remove(TOPIC_ID, 0)
+    await store.stop()
+
+    assert os.listdir(tmp_path / "topics") == [f"{TOPIC_ID.hex()}-0"]

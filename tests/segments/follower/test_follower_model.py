@@ -1,5 +1,6 @@
 """A follower copies a real leader's log through disk faults and restarts, and must always be a prefix of it."""
 
+import asyncio
 import errno
 from dataclasses import replace
 from random import Random
@@ -9,13 +10,15 @@ import pytest
 from support.seeds import seeds
 from support.segments.followers import KEY, SEGMENT, Follower, take
 from support.segments.segment_stores import NOW_MS, a_partition, a_store, append
-from support.segments.transactional_log import end, write
+from support.segments.transactional_log import abort, end, write
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.protocol.records.header import PLACED
 from walrusmq.segments.follower import follower_log, follower_logs
 from walrusmq.segments.follower.offers import MAX_OFFERS
+from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 
@@ -285,3 +288,247 @@ async def test_an_offer_never_replaces_a_log_that_has_records(node):
     with pytest.raises(FileExistsError, match="already has records"):
         await node.store.accept_offer("t", *KEY, 1, 0, producers(7))
     assert node.path.read_bytes() == BATCH
+
+
+async def test_a_replica_that_ends_during_its_recovery_is_neither_opened_nor_cut(node):
+    await take(node.follow(), BATCH)
+    await node.crash(meanwhile=lambda: node.path.write_bytes(BATCH + BATCH[:40]))
+    recovering = asyncio.create_task(node.recovered())
+    await asyncio.sleep(0)
+
+    node.store.followed.end(KEY)
+
+    with pytest.raises(KafkaStorageError, match="isn't open any more"):
+        await recovering
+    assert (node.store.followed.get(KEY), node.path.read_bytes()) == (None, BATCH + BATCH[:40])
+
+
+async def test_the_end_of_a_replica_forgets_that_it_was_found_damaged(node):
+    await take(node.follow(), BATCH)
+    await node.restart()
+    await node.recovered()
+    damage(node.path)
+    node.store.verify_replica(KEY, SEGMENT.id)
+    await until(lambda: node.store.followed.get(KEY) is None)
+
+    node.store.followed.end(KEY)
+
+    assert (await node.recovered()).log.position == 0
+    assert node.named == [(*KEY, SEGMENT.id), None], "the damage is news again"
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+async def test_damage_in_a_scanned_replica_puts_all_replicas_in_doubt_until_it_ends(node, has_ended):
+    await take(node.follow(), BATCH)
+    await node.crash()
+    replica = await node.recovered()
+    if has_ended:
+        node.store.followed.end(KEY)
+
+    damage(node.path)
+    node.store.followed.verify(KEY, replica.log)
+
+    await until(lambda: node.named)
+    assert node.named == [(*KEY, SEGMENT.id) if has_ended else None]
+
+
+@pytest.mark.parametrize("is_synced", [False, True])
+async def test_an_ended_replica_releases_its_file_and_leaves_a_durable_folder(virtual_time, tmp_path, is_synced):
+    node = Follower(tmp_path, segment=replace(SEGMENT, is_synced=is_synced))
+    replica = node.follow()
+    for offset in range(2):
+        await take(
+            replica, encode_batch([Record(offset, 1, None, b"v")], leader_epoch=0, producer=Producer(7, 0, offset))
+        )
+    await asyncio.sleep(1)
+    assert (len(node.store.resources.handles), len(replica.producers)) == (1, 1)
+    node.disk.calls.clear()
+
+    node.store.followed.end(KEY)
+    await asyncio.sleep(1)
+
+    assert node.disk.calls == ([] if is_synced else ["sync_folder"])
+    assert (len(node.store.resources.handles), len(replica.producers), replica.is_stopped) == (0, 0, True)
+    await node.store.stop()
+
+
+async def test_a_replica_without_records_ends_without_a_trace(virtual_time, node):
+    node.follow()
+    node.disk.calls.clear()
+
+    node.store.end_replica("t", KEY, SEGMENT.id)
+    await asyncio.sleep(1)
+
+    assert (node.disk.calls, node.store.found_of([KEY[0]])) == ([], [])
+
+
+@pytest.mark.parametrize("has_records", [False, True])
+async def test_a_sealed_replica_keeps_no_checkpoint_and_an_empty_one_no_file(
+    virtual_time, node, monkeypatch, has_records
+):
+    monkeypatch.setattr(follower_log, "CHECKPOINT_INTERVAL_BYTES", len(BATCH))
+    await node.store.accept_offer("t", *KEY, SEGMENT.id, 0, producers(7))
+    replica = node.follow()
+    if has_records:
+        await take(replica, BATCH)
+    await asyncio.sleep(1)
+    assert node.path.with_suffix(".checkpoint").exists() == has_records
+
+    node.store.end_replica("t", KEY, SEGMENT.id)
+    await asyncio.sleep(1)
+
+    left = [node.path.with_suffix(suffix).exists() for suffix in (".log", ".producers", ".checkpoint")]
+    assert left == [has_records, has_records, False]
+
+
+async def test_one_report_for_all_replicas_covers_the_later_recoveries(node):
+    keys = [(KEY[0], index) for index in range(2)]
+    for key in keys:
+        await take(node.store.follow("t", key, SEGMENT, node.config), BATCH)
+    await node.crash(meanwhile=lambda: [damage(path) for path in node.folder.glob("topics/*/*.log")])
+
+    for key in keys:
+        assert (await node.store.recover_replica("t", key, [], SEGMENT, node.config)).log.position == 0
+    assert node.named == [None]
+
+
+async def test_only_this_segments_replica_is_verified_and_an_intact_one_stays(virtual_time, node, caplog):
+    replica = node.follow()
+    await take(replica, BATCH)
+    node.store.verify_replica(KEY, SEGMENT.id)
+    await asyncio.sleep(1)
+
+    damage(node.path)
+    node.store.verify_replica(KEY, SEGMENT.id + 1)
+    node.store.verify_replica((KEY[0], 1), SEGMENT.id)
+    await asyncio.sleep(1)
+
+    node.disk.fail("open", errno.EMFILE)
+    node.store.verify_replica(KEY, SEGMENT.id)
+    await asyncio.sleep(1)
+
+    assert (await node.recovered(), node.named) == (replica, [])
+    assert ["can't be verified" in line for line in caplog.messages] == [True]
+
+
+async def test_a_replica_with_known_damage_is_refused_until_it_has_been_cut(node):
+    replica = node.follow()
+    await take(replica, BATCH)
+    damage(node.path)
+    replica.log.is_corrupt = True
+
+    with pytest.raises(KafkaStorageError, match="is being checked"):
+        await node.recovered()
+    await until(lambda: node.store.followed.get(KEY) is None)
+
+    assert (await node.recovered()).log.position == 0
+
+
+async def test_the_producers_at_a_replicas_end_follow_from_those_at_its_start(node):
+    replica = node.follow()
+    await take(replica, encode_batch([Record(0, 1, None, b"value")], leader_epoch=0, producer=Producer(8, 0, 0)))
+    at_start = [ProducerSnapshot(7, 0, NOW_MS, ())]
+
+    at_end = await node.store.followed.producers_at_end(KEY, replica.log, at_start)
+    assert [each.producer_id for each in at_end] == [7, 8]
+
+    damage(node.path)
+    with pytest.raises(KafkaStorageError, match="can't be read"):
+        await node.store.followed.producers_at_end(KEY, replica.log, at_start)
+    await until(lambda: node.named)
+
+
+async def test_a_finished_replica_has_the_same_files_as_its_leader(virtual_time, node, tmp_path):
+    (tmp_path / "leader").mkdir()
+    store = a_store(tmp_path / "leader")
+    partition = a_partition(store)
+    for _ in range(30):
+        write(partition, 0, bytes(10_000))
+    abort(partition, 0)
+    partition.stop()
+    sealed = await seal(partition)
+    await store.stop()
+    led = {path.name: path.read_bytes() for path in (tmp_path / "leader").glob("topics/*/*1.*")}
+
+    replica = node.follow()
+    await take(replica, led[node.path.name])
+    await replica.finish(sealed.size_bytes)
+    await asyncio.sleep(1)
+
+    assert len(led) == 4
+    assert {path.name: path.read_bytes() for path in node.path.parent.glob("*1.*")} == led
+
+
+async def test_a_follower_counts_the_offsets_that_a_placed_batch_leaves_unused(node):
+    records = [Record(offset, 1, None, b"value") for offset in (0, 4)]
+    replica = node.follow()
+
+    await take(replica, encode_batch(records, leader_epoch=0, producer=Producer(-1, -1, PLACED)))
+
+    assert (replica.log.end_offset, replica.log.unused_offsets) == (5, 3)
+
+
+async def test_queued_batches_share_their_trips_to_the_thread(tmp_path, monkeypatch):
+    batches = [encode_batch([Record(offset, 1, None, b"value")], leader_epoch=0) for offset in range(8)]
+    monkeypatch.setattr(follower_log, "MAX_JOINED_BYTES", 3 * len(BATCH))
+    node = Follower(tmp_path, segment=replace(SEGMENT, is_synced=False))
+    await node.store.accept_offer("t", *KEY, SEGMENT.id, 0, producers(7))
+    node.store.slow_writes.report_slow("another log", 1.0)
+    node.disk.calls.clear()
+
+    await take(node.follow(), *batches)
+
+    assert node.disk.calls.count("pwrite") == len([1, 3, 3, 1])
+    await node.store.stop()
+
+
+async def test_a_followed_partition_has_readers_until_they_stop_asking_and_waiting(node):
+    partition = node.store.open_followed("t", KEY, node.config, [], SEGMENT, 0)
+    assert (partition.has_readers, partition.may_be_deposed) == (True, False)
+
+    partition.was_read = False
+    assert not partition.has_readers
+
+    wakes = []
+    partition.watch(wakes.append)
+    partition.use_replica(None)
+    partition.raise_high_watermark(0, 0, 5)
+    assert (partition.has_readers, partition.is_told, partition.last_stable_offset) == (True, True, 0)
+
+    partition.close()
+    assert (len(wakes), partition.is_doubted) == (2, False)
+
+
+@pytest.mark.parametrize("reason", ["another segment", "damage"])
+async def test_consumers_read_only_an_intact_replica_of_their_own_segment(node, reason):
+    replica = node.follow()
+    replica.log.is_corrupt = reason == "damage"
+    segment = SEGMENT if reason == "damage" else replace(SEGMENT, id=2)
+    partition = node.store.open_followed("t", KEY, node.config, [], segment, 0)
+    wakes = []
+    partition.watch(wakes.append)
+
+    for _ in range(2):
+        partition.use_replica(replica)
+
+    assert (partition.is_doubted, len(wakes), partition.log.segment) == (True, 1, segment)
+
+
+async def test_damage_that_a_consumer_meets_on_a_follower_is_verified_and_reported(node):
+    await take(node.follow(), BATCH)
+    damage(node.path)
+
+    node.store.open_followed("t", KEY, node.config, [], SEGMENT, 0).mark_suspect(0)
+
+    await until(lambda: node.named)
+    assert node.named == [(*KEY, SEGMENT.id)]
+
+
+@pytest.mark.parametrize(("opened_id", "is_kept"), [(1, True), (2, False), (3, False)])
+async def test_an_offer_ends_when_its_segment_or_a_later_one_opens(node, opened_id, is_kept):
+    await node.store.accept_offer("t", *KEY, 2, 0, producers(7))
+
+    replica = node.store.follow("t", KEY, replace(SEGMENT, id=opened_id), node.config)
+
+    assert node.store.offers.has(KEY, 2) == is_kept
+    assert (len(replica.producers), replica.log.has_file) == (opened_id == 2, opened_id == 2)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -28,6 +29,7 @@ from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.protocol.errors import (
     CorruptMessage,
+    InvalidTimestamp,
     KafkaError,
     KafkaStorageError,
     MessageTooLarge,
@@ -35,11 +37,13 @@ from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
     RequestTimedOut,
     UnknownTopicOrPartition,
+    UnsupportedCompressionType,
 )
 from walrusmq.protocol.records import header
 from walrusmq.protocol.records.batch import Producer, Record, decode_batch, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.runtime.timing.time_slicer import SLICE_S
+from walrusmq.segments import missing_codecs
 from walrusmq.segments.leader import append_queue
 from walrusmq.segments.leader.partition import OPEN, STOPPED, Partition
 from walrusmq.segments.leader.preparation import TimestampsOutOfRange
@@ -543,3 +547,110 @@ async def test_small_batches_are_prepared_without_a_thread_and_only_a_few_in_eac
     assert [await offset(each) for each in sent] == list(range(1, 21))
     assert {each.header.codec for each in read_batches(partition, 1)} == {Codec.LZ4}
     await store.stop()
+
+
+@pytest.mark.parametrize("limit", ["BYTES_PER_PARTITION", "BYTES", "BATCHES_PER_PARTITION", "BATCHES"])
+async def test_the_limits_are_exact_and_twice_as_high_for_newcomers(store, monkeypatch, limit: str) -> None:
+    def is_queued(partition: Partition, sender: int) -> bool:
+        return not send(store, partition, "x", sender=sender).done()
+
+    monkeypatch.setattr(append_queue, f"MAX_WAITING_{limit}", 3 * (len(batch("x")) if "BYTES" in limit else 1))
+    image = Image()
+    partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)
+    other.stop()
+    assert is_queued(other, 100)
+    room = 3 if "PARTITION" in limit else 2
+
+    for _ in range(2):
+        partition.stop()
+        assert [is_queued(partition, 1) for _ in range(room + 1)] == [True] * room + [False]
+        assert [is_queued(partition, sender) for sender in range(2, 6)] == [True] * 3 + [False]
+
+        await roll(partition, image)
+        store.appends.resume(partition)
+        await until(lambda: store.appends.waiting_batches == 1)
+
+
+async def test_one_batch_fits_whatever_the_limits_and_the_memory_limit_includes_the_newcomers(store, monkeypatch):
+    monkeypatch.setattr(append_queue, "MAX_INLINE_BYTES", 100)
+    partition = a_partition(store, config=PLAIN)
+    partition.stop()
+
+    store.appends.limit_memory(0)
+    assert not send(store, partition, "x" * 1000).done()
+
+    store.appends.limit_memory(store.appends.waiting_bytes + 2 * len(batch("x")) + 1)
+    assert [send(store, partition, "x", sender=sender).done() for sender in (2, 3, 4)] == [False, False, True]
+
+
+async def test_a_full_queue_does_not_hide_that_a_batch_is_out_of_time(store, monkeypatch) -> None:
+    partition = a_partition(store, config=PLAIN)
+    await offset(send(store, partition, "makes the file"))
+    late = 2 * NOW_MS
+    assert list((await refusal(send(store, partition, "a", timestamp=late))).faults) == [0]
+
+    other = a_partition(store, config=PLAIN, index=1)
+    other.stop()
+    send(store, other, "waits")
+    monkeypatch.setattr(append_queue, "MAX_WAITING_BATCHES", 1)
+
+    assert type(await refusal(send(store, partition, "a", timestamp=late))) is InvalidTimestamp
+
+
+async def test_a_batch_that_another_node_has_forwarded_is_sent_back_instead_of_on(store) -> None:
+    partition = a_partition(store, config=PLAIN)
+    partition.stop()
+    outcomes: list[object] = []
+    forwarded, late = (store.appends.append(partition, memoryview(batch(text)), outcomes.append) for text in "ab")
+    forwarded.is_from_peer = late.is_from_peer = True
+    late.withdraw()
+
+    assert store.appends.hand_over(partition) == store.appends.hand_over(partition) == []
+    assert [type(outcome) for outcome in outcomes] == [NotLeaderOrFollower, RequestTimedOut]
+
+
+async def test_a_batch_that_was_handed_over_while_it_was_unpacked_is_not_written_here(virtual_time, store) -> None:
+    partition = a_partition(store, config=GZIP)
+    sent = send(store, partition, "a")
+
+    assert len(store.appends.hand_over(partition)) == 1
+    await asyncio.sleep(1)
+
+    assert (sent.done(), partition.log_end_offset, store.appends.waiting_batches) == (False, 0, 0)
+
+
+async def test_a_missing_codec_is_named_to_the_producer_and_logged_once(store, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(missing_codecs, "_quiet_until_s", {})
+    monkeypatch.setitem(sys.modules, "cramjam", None)
+    partition = a_partition(store, config=replace(PLAIN, codec=Codec.SNAPPY))
+
+    errors = [await refusal(send(store, partition, "a")) for _ in range(2)]
+
+    assert [type(error) for error in errors] == [UnsupportedCompressionType] * 2
+    assert caplog.text.count("refused a batch that this broker has to unpack or compress") == 1
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+async def test_the_other_nodes_are_asked_once_about_an_unknown_producers_earlier_batches(virtual_time, store, is_known):
+    questions = []
+    store.appends.ask_about_earlier = lambda partition, data, admitted: questions.append(admitted)
+    partition = taken_over(store)
+    await offset(send(store, partition, "first", producer=Producer(7 if is_known else 8, 0, 0)))
+
+    early = send(store, partition, "early", producer=Producer(7, 0, 5))
+    await asyncio.sleep(append_queue.MAX_EARLY_S / 4)
+    for admitted in questions:
+        admitted()
+    await asyncio.sleep(append_queue.MAX_EARLY_S / 4)
+    assert (len(questions), early.done()) == (0 if is_known else 1, False)
+
+    partition.producers.admit(7, 0, 5)
+    for admitted in questions:
+        admitted()
+    await asyncio.sleep(append_queue.MAX_EARLY_S / 4)
+    assert early.done() != is_known
+
+    await asyncio.sleep(append_queue.MAX_EARLY_S / 2)
+    assert isinstance(early.result(), NotLeaderOrFollower if is_known else Appended)
+    for admitted in questions:
+        admitted()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
 from pathlib import Path
 
 import pytest
@@ -25,6 +27,7 @@ from walrusmq.protocol.errors import (
     CorruptMessage,
     FencedLeaderEpoch,
     InvalidTimestamp,
+    KafkaStorageError,
     MessageTooLarge,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
@@ -33,11 +36,14 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.records.header import LOG_APPEND_TIME, parse_header, set_log_append_time
+from walrusmq.segments.leader import rollover_thresholds
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition, SegmentStopped
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 from walrusmq.segments.rollover_reason import RolloverReason
+from walrusmq.segments.segment import OpenSegment
 
 NEVER = LogConfig(durability=Durability.NEVER)
 HOUR_MS = 3_600_000
@@ -305,3 +311,105 @@ async def test_a_paused_lease_admits_only_markers_and_no_batch_overtakes_a_refus
         append(partition, "second", producer=Producer(7, 0, 1))
     assert append(partition, "first", producer=Producer(7, 0, 0)).base_offset == 2
     await store.stop()
+
+
+async def test_a_partition_stays_on_its_node_while_any_share_group_reads_it(store) -> None:
+    partition = a_partition(store)
+    rotates = [partition.rotates_leader]
+
+    for step in [partition.add_share_group] * 2 + [partition.remove_share_group] * 2:
+        step()
+        rotates.append(partition.rotates_leader)
+
+    assert rotates == [True, False, False, False, True]
+
+
+async def test_a_partition_may_have_moved_from_a_proposal_until_its_refusal(store) -> None:
+    partition = a_partition(store)
+
+    partition.begin_move()
+    assert partition.may_have_moved
+
+    partition.cancel_move()
+    assert not partition.may_have_moved
+
+
+async def test_a_segment_is_all_deleted_only_if_it_has_had_records(store) -> None:
+    partition = a_partition(store, config=NEVER)
+    assert not partition.is_all_deleted
+    append(partition, "a", "b")
+
+    for start in 1, 2:
+        move_log_start(partition, start)
+        assert partition.is_all_deleted == (start == 2)
+
+
+@pytest.mark.parametrize("has_records", [False, True])
+async def test_a_rollover_leaves_neither_a_checkpoint_nor_the_files_of_an_empty_segment(
+    virtual_time, store, monkeypatch, has_records: bool
+) -> None:
+    def suffixes() -> set[str]:
+        return {name.partition(".")[2] for name in store.files.listdir(partition.log.folder.path) if "2." in name}
+
+    monkeypatch.setattr(rollover_thresholds, "CHECKPOINT_INTERVAL_BYTES", 1)
+    image = Image()
+    partition = a_partition(store, image)
+    await append_durably(partition, "a", producer=Producer(7, 0, 0))
+    await roll(partition, image)
+    if has_records:
+        await append_durably(partition, "b")
+    await asyncio.sleep(1)
+    assert ("checkpoint" in suffixes()) == has_records
+
+    partition.stop()
+    sealed = await seal(partition)
+    partition.open_next(OpenSegment(3, 1, 0, sealed.end_offset, (1,)), sealed if has_records else None)
+    await asyncio.sleep(1)
+
+    assert suffixes() & {"log", "producers", "checkpoint"} == ({"log", "producers"} if has_records else set())
+
+
+@pytest.mark.parametrize("ending", ["append", "append with new settings", "release"])
+async def test_a_failed_write_is_reported_until_the_next_append_or_the_partitions_end(store, disk, ending) -> None:
+    partition = a_partition(store, config=NEVER)
+    append(partition, "a")
+    disk.fail("pwrite", errno.EIO)
+    with pytest.raises(KafkaStorageError):
+        append(partition, "b", producer=Producer(0, 0, 0))
+    with pytest.raises(KafkaStorageError, match="an earlier batch was refused"):
+        append(partition, "c", producer=Producer(0, 0, 1))
+    assert len(store.write_failures()) == 1
+
+    if ending == "append with new settings":
+        partition.config = LogConfig(durability=Durability.INTERVAL)
+    if ending == "release":
+        store.release(partition.topic_id, 0)
+    else:
+        append(partition, "b", now_ms=NOW_MS + 5)
+
+    assert (store.write_failures(), partition.log.started_ms) == ([], NOW_MS)
+
+
+async def test_a_partition_that_has_left_holds_no_files_and_no_producers(store) -> None:
+    image = Image()
+    partition = a_partition(store, image)
+    await append_durably(partition, "a")
+    await roll(partition, image)
+    await append_durably(partition, "b", producer=Producer(7, 0, 0))
+    assert len(store.resources.handles) == 2
+
+    store.release(partition.topic_id, 0)
+    partition.stop()
+
+    assert (len(store.resources.handles), len(partition.producers), partition.is_gone) == (0, 0, True)
+    with pytest.raises(NotLeaderOrFollower, match="isn't led by this node"):
+        append(partition, "c")
+
+
+async def test_age_counts_from_now_after_the_clock_has_gone_back(store) -> None:
+    partition = a_partition(store, config=LogConfig(segment_ms=1000, durability=Durability.NEVER))
+    append(partition, "x")
+
+    reasons = [partition.rollover_due(NOW_MS - back_ms) for back_ms in (5000, 4001, 4000)]
+
+    assert reasons == [None, None, RolloverReason.AGE]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from pathlib import Path
 
@@ -10,6 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.disks.crash_disk import CrashDisk
+from support.nodes.sealed_replicas import flip
+from support.segments.neighbours import OtherNode
 from support.segments.segment_stores import (
     NOW_MS,
     Image,
@@ -25,11 +28,14 @@ from support.segments.segment_stores import (
     roll,
     values,
 )
+from support.segments.transactional_log import abort, write
 
-from walrusmq.protocol.errors import OffsetOutOfRange
+from walrusmq.protocol.errors import KafkaStorageError, NotLeaderOrFollower, OffsetOutOfRange
+from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.system import native
+from walrusmq.segments.leader import partition_reads
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import (
@@ -37,8 +43,12 @@ from walrusmq.segments.leader.partition_lookups import (
     offset_for_timestamp,
     offset_of_max_timestamp,
 )
-from walrusmq.segments.leader.partition_reads import read_records
+from walrusmq.segments.leader.partition_reads import crossing_aborts, read_committed, read_on, read_records
+from walrusmq.segments.log.verification import FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.reads.committed_reads import CommittedRead, RecordsWithAborts, empty_batch
+from walrusmq.segments.rollover_reason import RolloverReason
+from walrusmq.segments.segment import Abort, OpenSegment
 
 NEVER = LogConfig(durability=Durability.NEVER)
 
@@ -328,3 +338,203 @@ async def test_the_largest_timestamp_is_never_that_of_a_deleted_record(tmp_path:
         expected = None if latest < 0 else (latest, times.index(latest, start))
         assert await offset_of_max_timestamp(partition) == expected
     await store.stop()
+
+
+def unpinned(read: CommittedRead) -> CommittedRead:
+    """The same read, with bytes in place of a region."""
+    if not isinstance(region := read.records, FileRegion):
+        return read
+    data = native.pread(region.handle.fd, region.size, region.position)
+    region.handle.unpin()
+    return read._replace(records=data)
+
+
+def offsets_in(read: CommittedRead) -> list[int]:
+    return [record.offset for one in decode_batches(unpinned(read).records or b"") for record in one.records]
+
+
+def read_joined(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, is_committed_only: bool = False):
+    if is_committed_only:
+        first = read_committed(partition, offset, max_bytes, minimum_one=True)
+    else:
+        first = CommittedRead(read_records(partition, offset, max_bytes, minimum_one=True))
+    return read_on(partition, first, offset, max_bytes, is_committed_only=is_committed_only)
+
+
+async def with_segments(store, *segments: list[str]) -> tuple[Partition, Image]:
+    """A partition with these sealed segments. Each value is a batch."""
+    image = Image()
+    partition = a_partition(store, image, LogConfig())
+    for segment in segments:
+        for value in segment:
+            append(partition, value)
+        await roll(partition, image)
+    return partition, image
+
+
+async def test_a_read_of_a_whole_small_segment_continues_with_the_next_small_ones(store, monkeypatch):
+    partition, image = await with_segments(store, ["0", "1"], ["2"], [], ["3"], ["4"], ["5", "6", "7"], ["8"], ["9"])
+    await append_durably(partition, "10")
+    batch_bytes = image.sealed[1].size_bytes
+    monkeypatch.setattr(partition_reads, "SMALL_SEGMENT_BYTES", 2 * batch_bytes)
+
+    for is_committed_only in False, True:
+        found = [offsets_in(read_joined(partition, at, is_committed_only=is_committed_only)) for at in range(12)]
+        assert found == [[0, 1, 2, 3, 4], [1], [2, 3, 4], [3, 4], [4], [5, 6, 7], [6, 7], [7], [8, 9], [9], [10], []]
+
+    for count in range(2, 6):
+        assert offsets_in(read_joined(partition, 0, count * batch_bytes)) == list(range(count))
+        assert offsets_in(read_joined(partition, 0, (count + 1) * batch_bytes - 1)) == list(range(count))
+
+    monkeypatch.setattr(partition_reads, "MAX_JOINED_SEGMENTS", 4)
+    assert offsets_in(read_joined(partition, 0)) == [0, 1, 2, 3]
+
+    partition.skip_unreadable(3, 4)
+    assert offsets_in(read_joined(partition, 0)) == [0, 1]
+    assert not store.resources.handles.pinned
+
+
+async def test_joined_segments_end_with_an_aborted_transaction_or_before_an_open_one(store):
+    partition, image = await with_segments(store, ["0"])
+    write(partition, 1, b"aborted")
+    abort(partition, 1)
+    await roll(partition, image)
+    append(partition, "3")
+    await roll(partition, image)
+    append(partition, "4")
+    write(partition, 2, b"open")
+    await roll(partition, image)
+    append(partition, "6")
+    await roll(partition, image)
+
+    reads = [read_joined(partition, offset, is_committed_only=True) for offset in (0, 1, 3)]
+
+    assert [offsets_in(read) for read in reads] == [[0, 1, 2], [1, 2], [3, 4]]
+    assert [list(read.aborts) for read in reads] == [[Abort(1, 1, 2)], [Abort(1, 1, 2)], []]
+    assert offsets_in(read_joined(partition, 0)) == list(range(7))
+
+
+@pytest.mark.parametrize(
+    ("answer", "from_first", "from_second"),
+    [("records", [0, 1, 2, 3], [1, 2, 3]), (None, [0], []), (b"", [0, 2], [2])],
+    ids=["records", "not yet", "nothing left"],
+)
+async def test_a_segment_on_another_node_is_joined_awaited_or_skipped(store, answer, from_first, from_second):
+    partition, _ = await with_segments(store, ["0"], ["1"], ["2"], ["3"])
+    other = OtherNode(store, partition, 1)
+    if answer != "records":
+        other.answers[2] = answer
+
+    for is_committed_only in False, True:
+        found = [offsets_in(read_joined(partition, offset, is_committed_only=is_committed_only)) for offset in (0, 1)]
+        assert found == [from_first, from_second]
+
+
+async def test_an_unreachable_segment_ends_a_joined_read_and_fails_the_next_one(store):
+    partition, _ = await with_segments(store, ["0"], ["1"], ["2"])
+    OtherNode(store, partition, 1).answers[2] = KafkaStorageError("unreachable")
+
+    assert offsets_in(read_joined(partition, 0)) == [0]
+    with pytest.raises(KafkaStorageError, match="unreachable"):
+        read_joined(partition, 1)
+
+
+async def test_a_segment_on_another_node_comes_with_its_own_aborts_and_those_that_end_later(store):
+    partition, image = await with_segments(store)
+    for producer_id in 1, 2, 3:
+        write(partition, producer_id, b"aborted")
+    for producer_id in 1, 2:
+        abort(partition, producer_id)
+        await roll(partition, image)
+    await acknowledged(partition, abort(partition, 3).end_offset)
+    aborts = [Abort(1, 0, 3), Abort(2, 1, 4), Abort(3, 2, 5)]
+    assert list(unpinned(read_committed(partition, 0, 1000, minimum_one=True)).aborts) == aborts
+
+    records = RecordsWithAborts(read_bytes(partition, 0))
+    records.aborts = aborts[:1]
+    OtherNode(store, partition, 0).answers[1] = records
+
+    assert read_committed(partition, 0, 1000, minimum_one=True) == (records, aborts, False)
+    assert list(crossing_aborts(partition)) == aborts[1:]
+
+
+async def test_a_committed_read_says_whether_it_has_reached_the_last_stable_offset(store):
+    def read(max_bytes: int) -> tuple[list[int], bool]:
+        found = read_committed(partition, 0, max_bytes, minimum_one=False)
+        return offsets_in(found), found.is_all
+
+    partition = a_partition(store, config=NEVER)
+    append(partition, "0")
+    batch_bytes = partition.log.position
+    append(partition, "1")
+    assert [read(size) for size in (1, batch_bytes, 1000)] == [([], False), ([0], False), ([0, 1], True)]
+
+    for producer_id in range(2):
+        write(partition, producer_id, b"o")
+    assert [read(count * batch_bytes) for count in (1, 3, 4)] == [([0], False), ([0, 1], True), ([0, 1], True)]
+
+    partition.skip_unreadable(0, 1)
+    assert read(1000) == ([1], True)
+
+
+async def test_a_reader_gets_across_a_gap_before_the_open_segment(store):
+    partition = a_partition(store, Image(open=OpenSegment(2, 1, 3, 10, (1,))), NEVER)
+    assert read_records(partition, 4, 1000, True) == empty_batch(9, 3)
+
+    append(partition, "a")
+    assert offsets_in(CommittedRead(read_records(partition, 4, 1000, True))) == [10]
+    assert offsets_in(read_committed(partition, 4, 1000, True)) == [10]
+
+
+async def test_without_a_lease_an_offset_past_the_end_may_exist_on_another_node(store):
+    partition = a_partition(store, config=NEVER)
+    append(partition, "a", "b")
+    move_log_start(partition, 1)
+    partition.lease.valid_until_s = 0
+
+    assert read_records(partition, 2, 1000, True) is None
+    with pytest.raises(NotLeaderOrFollower):
+        read_records(partition, 3, 1000, True)
+    with pytest.raises(OffsetOutOfRange):
+        read_records(partition, 0, 1000, True)
+
+
+@pytest.mark.parametrize("read", [read_records, read_committed])
+@pytest.mark.parametrize("fault", ["flipped bit", "failed send", "I/O error"])
+async def test_a_fault_of_the_open_log_fails_the_read_and_damage_starts_one_repair(store, disk, caplog, read, fault):
+    partition = a_partition(store, config=NEVER)
+    reasons = []
+    partition.request_rollover = lambda _, reason: reasons.append(reason)
+    append(partition, "a")
+
+    for _ in range(2):
+        if fault == "I/O error":
+            disk.fail("pread", errno.EIO)
+        elif fault == "failed send":
+            partition.log.file.handle.has_failed = True
+        elif not reasons:
+            flip(Path(partition.log.file.path), partition.log.position - 2)
+
+        store.resources.clock.ms += int(FRESH_S * 1000)
+        with pytest.raises(KafkaStorageError):
+            read(partition, 0, 1000, True)
+
+    assert reasons == ([] if fault == "I/O error" else [RolloverReason.RECOVERY] * 2)
+    assert partition.log.is_corrupt == caplog.text.count("is sealed for repair") == (fault == "flipped bit")
+    assert not store.resources.handles.pinned
+    if fault != "flipped bit":
+        assert values(read_all(partition)) == [b"a"]
+
+
+async def test_fresh_records_are_verified_only_on_request(store):
+    partition = a_partition(store, config=NEVER)
+    append(partition, "a")
+    read_bytes(partition, 0)
+    append(partition, "b")
+    flip(Path(partition.log.file.path), partition.log.position - 2)
+    assert read_bytes(partition, 1)
+
+    partition.verify_next_read()
+
+    with pytest.raises(KafkaStorageError, match="is damaged"):
+        read_bytes(partition, 1)

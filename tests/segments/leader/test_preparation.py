@@ -6,20 +6,28 @@ import random
 import struct
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 from support.segments.segment_stores import NOW_MS, batch
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
-from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, decode_batch, encode_batch
-from walrusmq.protocol.records.compression import Codec
-from walrusmq.protocol.records.header import check_batch, set_max_timestamp
+from walrusmq.protocol.records.batch import NO_TIMESTAMP, Producer, Record, decode_batch, encode_batch
+from walrusmq.protocol.records.compression import Codec, CodecMissing
+from walrusmq.protocol.records.header import (
+    HEADER_BYTES,
+    LOG_APPEND_TIME,
+    TRANSACTIONAL,
+    check_batch,
+    set_max_timestamp,
+)
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.segments.leader import preparation
 from walrusmq.segments.leader.preparation import (
     MAX_REPORTED_FAULTS,
     RecordsWithoutKey,
     TimestampsOutOfRange,
+    is_out_of_time,
     needs_preparation,
     prepare_batch,
     prepare_small_batch,
@@ -211,3 +219,55 @@ def test_a_limit_on_age_does_not_need_the_codecs_extra(monkeypatch) -> None:
     packed = of_keys(b"a", codec=Codec.ZSTD)
     monkeypatch.setitem(sys.modules, "cramjam", None)
     assert prepare_batch(packed, LogConfig(timestamp_before_max_ms=1000), NOW_MS) is packed
+
+
+@pytest.mark.parametrize(
+    ("times", "is_out"),
+    [([-10, 20], False), ([-11, 0], True), ([0, 21], True), ([NO_TIMESTAMP - NOW_MS, 0], False)],
+)
+def test_a_header_is_out_of_time_by_its_first_or_its_largest_timestamp(times: list[int], is_out: bool) -> None:
+    config = LogConfig(timestamp_before_max_ms=10, timestamp_after_max_ms=20)
+    sent = of_keys(b"k", b"l", timestamps=[NOW_MS + each for each in times])
+
+    assert is_out_of_time(sent, config, NOW_MS) == is_out_of_time(sent[:HEADER_BYTES], config, NOW_MS) == is_out
+    assert not is_out_of_time(sent[: HEADER_BYTES - 1], config, NOW_MS)
+    assert not is_out_of_time(sent, replace(config, timestamp_type=TimestampType.LOG_APPEND_TIME), NOW_MS)
+
+
+def test_the_nodes_own_batches_and_those_without_records_need_no_preparation() -> None:
+    assert not needs_preparation(of_keys(None), replace(KEYED, is_reserved=True))
+    assert not needs_preparation(of_keys(None)[:HEADER_BYTES], KEYED)
+
+
+@pytest.mark.parametrize(
+    ("codec", "limit"),
+    [(Codec.NONE, "MAX_SMALL_BYTES"), (Codec.GZIP, "MAX_SLOW_CODEC_BYTES"), (Codec.LZ4, "MAX_SMALL_RECORDS")],
+)
+def test_a_batch_on_a_limit_is_still_small(monkeypatch, codec: Codec, limit: str) -> None:
+    sent = of_keys(b"k", b"l", codec=codec)
+    size = 2 if limit == "MAX_SMALL_RECORDS" else len(sent)
+    config = replace(KEYED, codec=codec, max_message_bytes=len(sent))
+
+    for allowed in size, size - 1:
+        monkeypatch.setattr(preparation, limit, allowed)
+        assert (prepare_small_batch(sent, config, NOW_MS) is sent) == (allowed == size)
+
+
+def test_a_recompressed_batch_keeps_its_producer_and_flags_and_gets_its_true_largest_timestamp() -> None:
+    flags = TRANSACTIONAL | LOG_APPEND_TIME
+    records = [Record(0, NOW_MS - 1, b"k", b"v")]
+    sent = encode_batch(records, producer=Producer(7, 1, 2), flags=flags, max_timestamp=NOW_MS)
+
+    header = check_batch(prepare_batch(memoryview(bytearray(sent)), LogConfig(codec=Codec.GZIP), NOW_MS))
+
+    assert (header.attributes, header.producer_id, header.max_timestamp) == (flags | Codec.GZIP, 7, NOW_MS - 1)
+
+
+@pytest.mark.parametrize("config", [KEYED, LogConfig(codec=Codec.GZIP)])
+def test_keys_and_another_codec_cannot_do_without_the_batchs_codec(monkeypatch, config: LogConfig) -> None:
+    packed = of_keys(b"a", codec=Codec.SNAPPY)
+    monkeypatch.setitem(sys.modules, "cramjam", None)
+
+    with pytest.raises(CodecMissing):
+        prepare_batch(packed, config, NOW_MS)
+    assert prepare_batch(packed, LogConfig(codec=Codec.SNAPPY, timestamp_before_max_ms=0), NOW_MS) is packed

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.segments.appends import offset, refusal, send
+from support.segments.followers import KEY, take
 from support.segments.segment_stores import (
     NOW_MS,
     Image,
@@ -35,12 +36,15 @@ from walrusmq.protocol.errors import (
     NotEnoughReplicasAfterAppend,
     UnknownTopicOrPartition,
 )
-from walrusmq.protocol.records.batch import Producer
+from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.runtime.timing import clocks
+from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.leader import slow_writes
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES, RECOVERY_S, STALL_S, TRIAL_WRITES, SlowWrites
 from walrusmq.segments.leader.validation import Appended
-from walrusmq.segments.log_config import LogConfig, TimestampType
+from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
+from walrusmq.segments.segment import OpenSegment
 
 
 def be_slow(partition: Partition) -> None:
@@ -132,6 +136,7 @@ async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Pat
     assert await offset(kept) == 1
     disk.room = 10
     assert isinstance(await refusal(send(store, partition, "x" * 100)), KafkaStorageError)
+    assert disk.size_of(partition.log.file.path) == partition.log.position
     assert store.resources.refused_writes
     disk.heal()
     assert await offset(send(store, partition, "b")) == 2
@@ -288,3 +293,99 @@ async def test_only_the_partition_whose_batch_is_on_the_thread_counts_as_writing
     assert states - {(False, False)} == {(True, False)}
     assert not writes.is_writing(partitions[0])
     await store.stop()
+
+
+@pytest.fixture
+async def writes(virtual_time, disk, monkeypatch):
+    monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", 0.05)
+    made = SlowWrites(disk, StoreCounters(), ())
+    yield made
+    await made.stop()
+
+
+def trial_writes(writes: SlowWrites) -> int:
+    """How many quick writes go to the thread from now on, up to 100."""
+    for count in range(100):
+        if not writes.is_slow():
+            return count
+        writes.report_thread_write("t-0", 1, slow_writes.SLOW_WRITE_S)
+    return 100
+
+
+async def test_only_an_unbroken_row_of_slow_writes_of_usual_size_blocks_the_disk(writes, virtual_time, caplog):
+    writes.report_thread_write("t-0", MAX_INLINE_BYTES + 1, 1.0)
+    assert trial_writes(writes) == 0
+
+    for count, expected in (TRIAL_WRITES - 1, TRIAL_WRITES), (TRIAL_WRITES - 1, TRIAL_WRITES), (TRIAL_WRITES, 100):
+        for _ in range(count):
+            writes.report_thread_write("t-0", MAX_INLINE_BYTES, 0.06)
+        assert trial_writes(writes) == expected
+    assert ["took 60 ms" in line for line in caplog.messages] == [True]
+
+    virtual_time.block(RECOVERY_S)
+    writes.report_slow("t-0", 0.06)
+    assert writes.is_slow()
+
+    virtual_time.block(0.5)
+    assert trial_writes(writes) == 0
+
+
+@pytest.mark.parametrize(
+    ("seconds", "apart_s", "expected"),
+    [(STALL_S, 1, 100), (0.17, 1, TRIAL_WRITES), (2, RECOVERY_S + 2, 100), (2, RECOVERY_S + 2.5, TRIAL_WRITES)],
+)
+async def test_two_stalls_block_the_disk_if_it_worked_only_briefly_between_them(
+    writes, virtual_time, seconds, apart_s, expected
+):
+    for _ in range(2):
+        virtual_time.block(apart_s)
+        writes.report_slow("t-0", seconds)
+
+    assert trial_writes(writes) == expected
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("is_on_thread", [False, True])
+@pytest.mark.parametrize("seconds", [0.0625, 0.125])
+async def test_each_write_is_timed(virtual_time, store, disk, monkeypatch, role, is_on_thread, seconds):
+    def pwrite(*arguments):
+        virtual_time.block(seconds)
+        return CrashDisk.pwrite(disk, *arguments)
+
+    async def write(number):
+        if role == "leader":
+            await offset(send(store, owner, "a"))
+        else:
+            await take(owner, encode_batch([Record(number, 1, None, b"a")], leader_epoch=0))
+
+    for module in "leader.partition", "leader.slow_writes", "follower.follower_log":
+        monkeypatch.setattr(f"walrusmq.segments.{module}.SLOW_WRITE_S", 0.0625)
+    disk.pwrite = pwrite
+    config = LogConfig(durability=Durability.NEVER)
+    segment = OpenSegment(1, 1, 0, 0, (1, 2))
+    owner = a_partition(store, config=config) if role == "leader" else store.follow("t", KEY, segment, config)
+    await write(0)
+    trial_writes(store.slow_writes)
+
+    reported = []
+    monkeypatch.setattr(store.slow_writes, "is_slow", lambda: is_on_thread)
+    monkeypatch.setattr(store.slow_writes, "report_slow", lambda _, took_s: reported.append(took_s))
+    if role == "leader":
+        owner.queue_appends()
+    await write(1)
+
+    assert reported == ([pytest.approx(seconds)] if seconds > 0.0625 else [])
+
+
+@pytest.mark.traceback
+async def test_after_a_defect_on_the_thread_the_outcome_is_unknown_and_the_queue_continues(store, disk) -> None:
+    partition = a_partition(store)
+    await append_durably(partition, "a")
+    be_slow(partition)
+
+    disk.pwrite = lambda fd, data, position: (
+        1 // 0 if b"defect" in bytes(data) else CrashDisk.pwrite(disk, fd, data, position)
+    )
+
+    assert isinstance(await refusal(send(store, partition, "defect")), NotEnoughReplicasAfterAppend)
+    assert (await offset(send(store, partition, "c")), store.counters.failed_writes) == (1, 0)

@@ -15,10 +15,13 @@ from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store,
 from support.waiting import until
 
 from walrusmq.protocol.errors import (
+    ConcurrentTransactions,
     ErrorCode,
+    InvalidProducerEpoch,
     KafkaError,
     NotEnoughReplicas,
     NotLeaderOrFollower,
+    OutOfOrderSequenceNumber,
     RequestTimedOut,
     TransactionAbortable,
 )
@@ -28,7 +31,14 @@ from walrusmq.protocol.records.header import MAX_SEQUENCE, TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker, read_marker
 from walrusmq.segments.leader.append_queue import MAX_TICKETS
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.transaction_admission import MARKER, TICKET_MS, Origin, Ticket
+from walrusmq.segments.leader.transaction_admission import (
+    MARKER,
+    TICKET_MS,
+    FencedTransaction,
+    NeedsTicket,
+    Origin,
+    Ticket,
+)
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log.producers import REMEMBERED_BATCHES
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig
@@ -384,3 +394,70 @@ async def test_a_batch_waits_only_for_its_own_producers_ticket_and_overtakes_non
 
         await asyncio.sleep(0.001)  # in virtual time, this returns when the queue has nothing left to do
         producers.check()
+
+
+@pytest.mark.parametrize("reason", ["no coordinator", "the node's own batch"])
+async def test_a_batch_that_cannot_get_a_ticket_is_refused_at_once(leader: Leader, reason: str) -> None:
+    leader.at_once = ticket(0)
+    if reason == "no coordinator":
+        leader.store.appends.tickets = None
+    else:
+        leader.partition.config = replace(PLAIN, is_reserved=True)
+
+    assert type(leader.send(0).result()) is NeedsTicket
+    assert leader.store.appends.with_known_ticket(leader.partition, memoryview(transactional(0)), ORIGIN) is None
+
+
+async def test_a_queued_batch_without_a_coordinator_may_be_retried(leader: Leader) -> None:
+    leader.store.appends.tickets = None
+    leader.partition.config = replace(PLAIN, codec=Codec.GZIP)
+
+    assert type(await refusal(leader.send(0))) is NotEnoughReplicas
+
+
+async def test_after_a_stale_local_ticket_the_coordinator_is_asked(leader: Leader) -> None:
+    leader.at_once = ticket(0, expires_ms=NOW_MS)
+
+    parked = leader.send(0)
+    await leader.answer(ticket(0))
+
+    assert await offset(parked) == 1
+
+
+async def test_no_batch_overtakes_those_that_have_just_got_their_ticket(leader: Leader) -> None:
+    parked = leader.send(0)
+    await until(lambda: leader.questions)
+    await offset(send(leader.store, leader.partition, "plain"))
+
+    await leader.answer(ticket(0))
+    behind = leader.send(1, given=ticket(0))
+
+    assert (await offset(parked), await offset(behind)) == (2, 3)
+
+
+@pytest.mark.parametrize(
+    ("answer", "first", "second"),
+    [
+        (ConcurrentTransactions, ConcurrentTransactions, ConcurrentTransactions),
+        (NotLeaderOrFollower, NotLeaderOrFollower, NotLeaderOrFollower),
+        (TransactionAbortable, TransactionAbortable, OutOfOrderSequenceNumber),
+        (InvalidProducerEpoch, FencedTransaction, Appended),
+    ],
+)
+async def test_the_coordinators_refusal_decides_about_the_batches_behind_the_first(
+    virtual_time, leader: Leader, answer: type, first: type, second: type
+) -> None:
+    parked = [leader.send(0), leader.send(1)]
+    await leader.answer(answer("no"))
+    await asyncio.sleep(1)
+
+    assert len(leader.questions) == (second is not answer)
+    for done in leader.questions:
+        done(ticket(0))
+    assert [type(await each) for each in parked] == [first, second]
+
+
+async def test_the_transactional_id_counts_towards_the_size_of_a_waiting_batch(leader: Leader) -> None:
+    leader.send(0)
+
+    assert leader.store.appends.waiting_bytes == len(transactional(0)) + len(ORIGIN.transactional_id)

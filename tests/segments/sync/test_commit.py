@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.segments.segment_stores import TOPIC_ID, batch
+from support.segments.segment_stores import TOPIC_ID, a_partition, append, batch
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
-from walrusmq.segments.counters import StoreCounters
+from walrusmq.segments.counters import RecentSyncs, StoreCounters
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
@@ -264,3 +264,58 @@ async def test_a_late_sync_makes_no_file_in_a_folder_that_is_being_removed(tmp_p
     bench.pool.close()
     assert isinstance(bench.done[0][2], FileNotFoundError)
     assert set(bench.disk.listdir(log.folder.path)) == before
+
+
+async def test_the_metrics_get_each_sync_once_with_the_records_that_it_has_made_durable(virtual_time, store, disk):
+    def fdatasync(fd: int) -> None:
+        virtual_time.block(0.25)
+        CrashDisk.fdatasync(disk, fd)
+
+    disk.fdatasync = fdatasync
+    recent = store.counters.recent_syncs = RecentSyncs(lambda seconds, entries: None)
+    first, second = (a_partition(store, index=index) for index in range(2))
+
+    append(first, *"abc")
+    await asyncio.sleep(1)
+    assert (recent.seconds, recent.entries) == ([0.25], [3])
+
+    for _ in range(2):  # the first round creates the journal
+        append(first, *"abcd")
+        first.log.unsynced_unused = 3
+        append(second, *"ab")
+        await asyncio.sleep(2)
+    assert (recent.entries, recent.seconds[-1], first.log.unsynced_unused) == ([3, 3, 3], 0.25, 0)
+
+
+async def test_lazy_syncs_come_at_their_deadlines_counted_from_the_first_request(virtual_time, tmp_path: Path) -> None:
+    bench = Bench(tmp_path, interval_ms=3000)
+    periodic, flushed = bench.log("periodic"), bench.log("flushed")
+    synced_at = {}
+
+    for second in range(8):
+        for log in periodic, flushed:
+            bench.write(log)
+        bench.commit.request_later(periodic, bench.report)
+        bench.commit.request_within(flushed, bench.report, 2000)
+        await asyncio.sleep(1.001)
+        synced_at[second + 1] = [name for name, _, _ in bench.done]
+        bench.done.clear()
+
+    await bench.commit.stop()
+    bench.pool.close()
+    assert [second for second, names in synced_at.items() for name in names if name == "periodic"] == [3, 6]
+    assert [second for second, names in synced_at.items() for name in names if name == "flushed"] == [2, 4, 6, 8]
+
+
+async def test_a_file_is_synced_for_its_seal_only_if_it_lacks_something_and_the_thread_still_runs(tmp_path) -> None:
+    bench = Bench(tmp_path)
+    empty, written, late = (bench.log(name) for name in "abc")
+    for log in written, late:
+        bench.write(log)
+
+    assert (await bench.commit.sync_file(empty), bench.counters.syncs) == (None, 0)
+    assert (await bench.commit.sync_file(written), bench.counters.syncs) == (None, 1)
+
+    await bench.commit.stop()
+    assert (await bench.commit.sync_file(late)).errno == errno.ESHUTDOWN
+    bench.pool.close()

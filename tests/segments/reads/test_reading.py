@@ -1,0 +1,87 @@
+"""The small tables that reads keep, and the limits on the region that a read may have."""
+
+from support.segments.segment_stores import a_partition, a_store, append, read_bytes
+
+from walrusmq.segments.leader.partition_reads import read_records
+from walrusmq.segments.log import verification
+from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.reads import reading
+from walrusmq.segments.reads.reading import MAX_READ_ENDS, ReadEnds, UnreadableRanges
+
+NEVER = LogConfig(durability=Durability.NEVER)
+
+
+def test_a_reader_skips_adjacent_unreadable_ranges_in_one_step(chance):
+    for _ in range(30):
+        bounds = sorted(chance.sample(range(20), 8))
+        chosen = chance.sample([range(*bounds[at : at + 2]) for at in range(7)], 4)
+        ranges = UnreadableRanges()
+        for each in chosen:
+            ranges.add(each.start, each.stop)
+
+        readable = set(range(21)).difference(*chosen)
+        assert [ranges.past(offset) for offset in range(21)] == [
+            min(each for each in readable if each >= offset) for offset in range(21)
+        ]
+
+
+def test_the_lowest_unreadable_range_makes_room_for_a_new_one(monkeypatch):
+    monkeypatch.setattr(reading, "MAX_RANGES", 2)
+    ranges = UnreadableRanges()
+
+    for start in 20, 10, 30:
+        ranges.add(start, start + 5)
+
+    assert [ranges.past(offset) for offset in (10, 20, 30)] == [10, 25, 35]
+
+
+def test_only_the_latest_ends_of_reads_are_remembered():
+    ends = ReadEnds()
+
+    for offset in [*range(MAX_READ_ENDS + 1), MAX_READ_ENDS]:
+        ends.remember(offset, 100 * offset)
+
+    assert [ends.get(offset) for offset in (0, 1, MAX_READ_ENDS)] == [None, 100, 100 * MAX_READ_ENDS]
+
+
+async def test_a_small_read_has_every_batch_that_fits(store):
+    partition = a_partition(store, config=NEVER)
+    for _ in range(5):
+        append(partition, "a", "b")
+    batch_bytes = partition.log.position // 5
+
+    for offset in range(10):
+        left = 5 - offset // 2
+        for max_bytes in (count * batch_bytes + more for count in range(1, 6) for more in (-1, 0, 1)):
+            count = min(left, max_bytes // batch_bytes)
+            assert len(read_bytes(partition, offset, max_bytes, minimum_one=False)) == count * batch_bytes
+            assert len(read_bytes(partition, offset, max_bytes)) == max(1, count) * batch_bytes
+
+
+async def test_while_many_files_are_pinned_only_the_first_read_of_a_response_gets_one(tmp_path):
+    store = a_store(tmp_path, max_open_files=2)
+    first, second = (a_partition(store, config=NEVER, index=index) for index in range(2))
+    for partition in first, second:
+        append(partition, "a")
+
+    region = read_records(first, 0, 1000, minimum_one=False)
+    assert not read_bytes(second, 0, minimum_one=False)
+    assert read_bytes(second, 0, minimum_one=True)
+
+    region.handle.unpin()
+    assert read_bytes(second, 0, minimum_one=False)
+    await store.stop()
+
+
+async def test_each_response_has_a_new_budget_for_verifying_even_if_it_begins_with_fresh_records(store, monkeypatch):
+    monkeypatch.setattr(verification, "BUDGET_BYTES", verification.BATCH_COST_BYTES)
+    partition = a_partition(store, config=NEVER)
+    append(partition, "old")
+    assert read_bytes(partition, 0)
+    append(partition, "fresh")
+
+    assert read_bytes(partition, 1, minimum_one=False)
+    assert not read_bytes(partition, 0, minimum_one=False)
+
+    assert read_bytes(partition, 1)
+    assert read_bytes(partition, 0, minimum_one=False)
