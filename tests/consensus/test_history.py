@@ -62,3 +62,44 @@ def test_the_file_keeps_the_latest_terms_through_a_power_loss_unless_the_log_is_
         disk.crash()
         assert HistoryFile(FOLDER, disk).load(found, is_copy).latest == (history.latest if is_kept else None)
         assert disk.size_of(f"{FOLDER}/history") == (MAX_TERMS * 32 if is_kept else None)
+
+
+def test_a_snapshot_proves_only_the_leaders_ranges_up_to_its_own_end():
+    def learned(*ranges):
+        history = History()
+        history.add_snapshot(9, 3, ranges)
+        return sorted(history.unsaved.values())
+
+    earlier = TermRange(1, 1, 4, b"them")
+    assert learned(earlier, TermRange(3, 9, 12, b"lead")) == [earlier, TermRange(3, 9, 9, b"lead")]
+    for beyond in TermRange(2, 10, 12), TermRange(4, 9, 12), TermRange(0, 0, 0):
+        assert learned(beyond) == [TermRange(3, 9, 9)]
+
+
+def test_known_entries_change_nothing_and_an_earlier_term_is_not_the_latest():
+    known = TermRange(2, 5, 9, b"mine")
+    history = History([known])
+
+    history.add(TermRange(2, 6, 7, b"else"))
+    assert history.unsaved == {}
+
+    history.add(TermRange(1, 1, 4))
+    assert (history.latest, list(history.unsaved)) == (known, [1])
+
+
+def test_a_damaged_slot_is_skipped_and_the_logs_snapshot_counts_as_committed():
+    disk = LossyDisk()
+    disk.mkdir(FOLDER)
+    file = HistoryFile(FOLDER, disk)
+    file.save([TermRange(1, 1, 4, b"mine"), TermRange(2, 5, 6, b"next")], syncs=False)
+    disk.names[file.path].cached[-5] ^= 1
+
+    log = LogView(9, 3)
+    assert file.load(log, is_copy=False).ranges_with(log) == [TermRange(1, 1, 4, b"mine"), TermRange(3, 9, 9)]
+
+
+def test_a_message_may_bring_only_whole_ranges_and_only_so_many():
+    ranges = [TermRange(term, term, term) for term in range(MAX_TERMS + 1)]
+
+    assert decode_ranges(encode_ranges(ranges)) == ranges[:-1]
+    assert decode_ranges(encode_ranges(ranges[:2])[:-1]) == ranges[:1]

@@ -97,3 +97,61 @@ async def test_proposals_of_an_earlier_term_are_refused_once_a_later_term_is_app
     proposals.await_outcome((10, 1), late, 10.0)
     assert [type(each.exception()) for each in (early, late)] == [ProposalRefused, ProposalRefused]
     assert not current.done()
+
+
+async def test_the_limits_on_bytes_are_exact_and_one_proposal_always_fits_a_sync(monkeypatch) -> None:
+    def add(*sizes: int) -> None:
+        for size in sizes:
+            proposals.add(Proposal(bytes(size), answer()))
+
+    def batch() -> list[int]:
+        return [len(proposal.payload) for proposal in proposals.pop_batch()]
+
+    monkeypatch.setattr(module, "MAX_WAITING_BYTES", 20)
+    monkeypatch.setattr(module, "MAX_ROUND_BYTES", 5)
+    proposals = Proposals()
+    assert not proposals
+
+    add(2, 3, 1, 5, 9)
+    with pytest.raises(TooManyProposals):
+        add(1)
+    assert proposals
+    assert [batch() for _ in range(5)] == [[2, 3], [1], [5], [9], []]
+
+    refused = Proposal(bytes(20), answer())
+    proposals.add(refused)
+    proposals.refuse_waiting(ProposalRefused("stopped"))
+    assert (type(refused.answer.exception()), bool(proposals)) == (ProposalRefused, False)
+
+    add(20)
+    with pytest.raises(TooManyProposals):
+        add(1)
+
+
+@pytest.mark.parametrize(("way", "failed"), [("fail_from", [8, 9]), ("fail_up_to", [7, 8]), ("expire", [7, 8])])
+async def test_a_bound_includes_the_proposal_that_lies_on_it(way: str, failed: list[int]) -> None:
+    proposals = Proposals()
+    answers = {index: answer() for index in (7, 8, 9)}
+    for index, each in answers.items():
+        proposals.await_outcome((index, 1), each, until_s=index)
+
+    if way == "expire":
+        proposals.expire(8)
+    else:
+        getattr(proposals, way)(8, ProposalUncertain)
+
+    assert [index for index, each in answers.items() if each.done() and each.exception()] == failed
+
+
+async def test_outcomes_are_remembered_until_the_last_forwarded_command_knows_its_place() -> None:
+    proposals = Proposals()
+    own, replaced = answer(), answer()
+
+    with proposals.remembering():
+        with proposals.remembering():
+            proposals.report_outcome(1, 2, "result", None)
+        proposals.await_outcome((1, 2), own, 10.0)
+        proposals.await_outcome((1, 1), replaced, 10.0)
+
+    assert own.result() == "result"
+    assert "in its place" in str(replaced.exception())

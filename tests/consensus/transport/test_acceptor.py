@@ -20,7 +20,7 @@ from support.consensus.transports import QUICK, Node, acquaint, are_linked
 from support.nodes.leftovers import Belongings
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.consensus.transport.errors import HelloRefused, TooManyJoining
+from walrusmq.consensus.transport.errors import HelloRefused, IdTaken, StaleIncarnation, TooManyJoining
 from walrusmq.consensus.transport.framing import FIRST_BUFFER_BYTES, request_frame
 from walrusmq.consensus.transport.hello import HelloIdentity
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
@@ -462,3 +462,62 @@ def damaged(random: Random, data: bytes) -> bytes:
         case 3:
             changed[:] = random.randbytes(random.randrange(1, 200))
     return bytes(changed)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "while_heard", "after_silence"),
+    [
+        (7, 8, None, None),
+        (7, 7, IdTaken, None),
+        (7, 0, IdTaken, None),
+        (0, 8, IdTaken, None),
+        (7, 6, StaleIncarnation, StaleIncarnation),
+    ],
+)
+async def test_another_process_gets_a_nodes_id_if_it_is_newer_or_the_first_has_gone_silent(
+    virtual_time, old: int, new: int, while_heard: type | None, after_silence: type | None
+) -> None:
+    async def refusal() -> type | None:
+        async with RawDialer.to(living.address) as second:
+            try:
+                await second.greet(identity(1, incarnation=new, start_id=b"its later start."), purpose=Purpose.BULK)
+            except HelloRefused as error:
+                return type(error)
+        return None
+
+    async with node(times=dataclasses.replace(QUICK, idle_ping_ms=40)) as living, RawDialer.to(living.address) as first:
+        await first.greet(identity(1, incarnation=old))
+        await asyncio.sleep(QUICK.id_taken_ms / 1000)
+        first.request(1, PingRequest())
+        await first.frame()
+
+        await asyncio.sleep(0.9 * QUICK.id_taken_ms / 1000)
+        assert await refusal() == while_heard
+
+        await asyncio.sleep(0.2 * QUICK.id_taken_ms / 1000)
+        assert await refusal() == after_silence
+        assert after_silence or await first.is_closed()
+
+
+async def test_urgent_requests_have_a_limit_of_their_own_and_end_with_their_connection(virtual_time) -> None:
+    cancelled = []
+
+    async def never(request: Any, peer: Any) -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            cancelled.append(type(request))
+
+    async with node(limits=TransportLimits(urgent_requests=2, requests_in_work=1)) as living:
+        living.answer = never
+        async with RawDialer.to(living.address) as raw:
+            await raw.greet()
+            for number, request in enumerate([*[NodeHeartbeatRequest()] * 3, ForwardProposeRequest(command=b"x")]):
+                raw.request(number, request)
+
+            frame = await raw.frame()
+            assert frame[:PREFIX_BYTES] == struct.pack(">i", 2)
+            assert codec(NodeHeartbeatResponse, 0).decode(frame, 5)[0].error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED
+
+        await until(lambda: len(cancelled) == 3)
+        assert cancelled.count(NodeHeartbeatRequest) == 2

@@ -7,8 +7,9 @@ import dataclasses
 from typing import Any
 
 import pytest
-from support.consensus.hellos import SECRET
+from support.consensus.hellos import SECRET, identity
 from support.consensus.raft_samples import answer, piece
+from support.consensus.raw_peers import RawDialer
 from support.consensus.transports import QUICK, Node, acquaint, are_linked, cluster, stop_all
 from support.nodes.leftovers import Belongings
 from support.waiting import PATIENCE_S, until
@@ -239,3 +240,70 @@ async def test_an_address_in_use_is_an_error_that_leaves_nothing_behind() -> Non
     await other.stop()
     assert Belongings.now() == before
     await one.stop()
+
+
+async def test_a_transport_reports_which_peers_are_connected_and_since_when(virtual_time) -> None:
+    one, other = await cluster(2, times=dataclasses.replace(QUICK, idle_ping_ms=40))
+    absent = Node(3)
+    transport = one.transport
+    one.meet({1: one.address, 2: other.address, 3: absent.address})
+    await asyncio.sleep(0.6)
+
+    assert (transport.peers_up, transport.peers_down, transport.peers_impaired) == ([2], [3], [3])
+    assert [transport.start_id_of(each) for each in (2, 3)] == [identity(2).start_id, None]
+    assert [transport.connected_at(each) for each in (2, 3, 4)] == [other.address, None, None]
+    assert [transport.is_at(*each) for each in ((2, "127.0.0.1"), (2, "other"), (3, "127.0.0.1"))] == [
+        True,
+        False,
+        False,
+    ]
+    assert transport.addresses == [other.address, absent.address]
+    assert [transport.steady_s(each) for each in (2, 3)] == [pytest.approx(0.6, abs=0.05), None]
+    assert [await transport.is_gone(each) for each in (2, 3, 4)] == [False, True, False]
+
+    for _ in range(2):
+        transport.link_streams()
+    assert (transport.peers_impaired, transport.steady_s(2)) == ([2, 3], None)
+
+    await asyncio.sleep(0.2)
+    assert (transport.peers_impaired, transport.steady_s(2)) == ([3], pytest.approx(0.2, abs=0.05))
+    assert (transport.counters.connections_dialed, transport.counters.connections_lost) == (4, {})
+    await stop_all([one, other])
+
+
+async def test_a_node_with_a_closed_port_is_not_gone_while_it_has_a_connection_to_this_one() -> None:
+    one, absent = await Node(1).start(), Node(2)
+    one.meet({2: absent.address})
+
+    async with RawDialer.to(one.address) as raw:
+        await raw.greet(identity(2, reached_at=absent.address))
+        assert one.transport.is_at(2, absent.address.host)
+        assert not await one.transport.is_gone(2)
+
+    await until(lambda: not one.transport.counters.connections_accepted)
+    assert await one.transport.is_gone(2)
+    await one.stop()
+
+
+@pytest.mark.parametrize("secret", [None, SECRET])
+async def test_connections_without_a_proof_can_be_dropped_in_both_directions(virtual_time, secret: str | None) -> None:
+    nodes = one, other = await cluster(2, secret=secret)
+
+    one.transport.drop_unproven()
+    await asyncio.sleep(1)
+
+    assert [node.transport.counters.connections_lost for node in nodes] == [{} if secret else {"closed": 3}] * 2
+    assert are_linked(one, other)
+    await stop_all(nodes)
+
+
+async def test_both_ends_count_the_same_bytes(virtual_time) -> None:
+    nodes = await cluster(2)
+    await nodes[0].transport.request(2, ForwardProposeRequest(command=bytes(5000)), TIMEOUT_MS)
+    await asyncio.sleep(0.001)
+
+    one, other = (node.transport.counters for node in nodes)
+    assert one.bytes_sent == other.bytes_received > 5000 > other.bytes_sent == one.bytes_received
+
+    await stop_all(nodes)
+    assert one.connections_dialed == one.connections_accepted == 0
