@@ -10,7 +10,8 @@ from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode
 
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverSegment
+from walrusmq.broker.handlers.records.stale_clients import OWN_SOFTWARE
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CreateTopic, NewPartition, RolloverSegment, SetFeatureLevel
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, TopicAlreadyExists
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -338,3 +339,32 @@ def test_the_number_of_cached_responses_is_limited() -> None:
     for port in range(1, MAX_ENCODED_RESPONSES + 1):
         outcome(everything, node, local_port=port)
     assert outcome(everything, node) is not first
+
+
+@pytest.mark.parametrize(
+    ("names", "software", "leaders", "brokers", "controller"),
+    [
+        (["replicated", "elsewhere"], "", [-1, 2], [2], 2),
+        (["replicated", "single"], "", [-1, 1], [1, 2], 1),
+        (["elsewhere"], "", [2], [1, 2], 1),
+        (["replicated"], OWN_SOFTWARE, [-1], [2], -1),
+    ],
+)
+def test_a_node_without_a_lease_disowns_what_others_may_have_taken_over(names, software, leaders, brokers, controller):
+    node = FakeNode()
+    node.apply(SetFeatureLevel(level=FEATURE_LEVEL))
+    node.join(2, CLIENT=("two", 2000))
+    for name, assigned in (("replicated", [1, 2]), ("single", [1]), ("elsewhere", [2, 1])):
+        placed = [NewPartition(assigned=assigned)]
+        node.apply(CreateTopic(topic_id=name.encode().ljust(16), name=name, partitions=placed, copies=len(assigned)))
+    request = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in names])
+
+    node.store.resources.lease.is_valid = False
+    told = answer(metadata, request, node, 12, software=software)
+    states = [(topic.partitions[0].leader_id, topic.partitions[0].error_code) for topic in told.topics]
+    assert states == [(leader, ErrorCode.LEADER_NOT_AVAILABLE * (leader < 0)) for leader in leaders]
+    assert ([broker.node_id for broker in told.brokers], told.controller_id) == (brokers, controller)
+
+    node.store.resources.lease.is_valid = True
+    told = answer(metadata, request, node, 12, software=software)
+    assert (told.controller_id, [topic.partitions[0].error_code for topic in told.topics]) == (1, [0] * len(names))

@@ -54,3 +54,21 @@ def test_only_the_first_join_after_a_leave_comes_back(group):
 
     activity.note_leave(group)
     assert [activity.comes_back_to(name) for name in ("other", group)] == [False, False]
+
+
+async def test_a_connection_has_written_one_record_only_until_it_writes_anything_else(tmp_path):
+    one, two = produce("t", batch_of(b"x")), produce("t", batch_of(b"x", b"y"))
+    other, unknown = produce("other", batch_of(b"x"), acks=1), produce("unknown", batch_of(b"x"))
+    cases = [([one], "t"), ([unknown, one], "t"), ([two], None), ([one, one], None), ([one, other], None)]
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as admin:
+        for name in ("t", "other"):
+            await create_topic(admin, name)
+        for requests, only_topic in cases:
+            async with await Wire.to(node) as wire:
+                for request in requests:
+                    await wire.ask(request, 9)
+                activity = max((each.activity for each in node.listener.connections), key=lambda each: each.number)
+                assert activity.only_topic == only_topic
+
+    assert activity.writes == {"t": Writing(-1, False, False), "other": Writing(1, False, False)}

@@ -16,7 +16,7 @@ from walrusmq.broker.handlers import metadata
 from walrusmq.broker.handlers.guards import response_sizes
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, check_partition_total
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -35,6 +35,7 @@ from walrusmq.protocol.messages.offset_fetch import (
 )
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest
 from walrusmq.runtime.timing import time_slicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 PARTITIONS = 50
 NOTE = "n" * 4000
@@ -192,3 +193,27 @@ async def test_the_gateway_drops_large_responses_while_memory_is_short(
         assert (await codes(100), memory.kept_bytes) == ({0}, 0)
         memory.kept_bytes = memory.max_bytes // 2
         assert (await codes(100), await codes(1)) == ({ErrorCode.BROKER_NOT_AVAILABLE}, {0})
+
+
+@pytest.mark.parametrize(
+    ("large", "most", "grow"),
+    [
+        (
+            response_sizes.LARGE_RESPONSE_STRUCTS,
+            response_sizes.MAX_RESPONSE_STRUCTS,
+            lambda size, more: size.grow(more, 0),
+        ),
+        (response_sizes.LARGE_RESPONSE_BYTES, response_sizes.MAX_RESPONSE_BYTES, lambda size, more: size.grow(0, more)),
+    ],
+    ids=["structs", "bytes"],
+)
+async def test_a_response_is_large_and_then_too_large_just_beyond_each_limit(large, most, grow):
+    size, slicer, is_large = response_sizes.ResponseSize(), TimeSlicer(), []
+
+    async for more in size.each([large, 1, most - large - 1], slicer):
+        is_large.append(slicer.large_response.holder is not None)
+        grow(size, more)
+
+    assert is_large == [False, False, True]
+    with pytest.raises(InvalidRequest):
+        grow(size, 1)
