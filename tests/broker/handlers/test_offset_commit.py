@@ -11,7 +11,7 @@ from support.wire.group_members import commit, commit_request, committed, loaded
 from support.wire.held_commits import hold_next_commit
 from support.wire.wire_transactions import Route, WireProducer
 
-from walrusmq.broker.handlers.offset_commit import OFFSETS_PER_BATCH
+from walrusmq.broker.handlers.offset_commit import MAX_LOGGED_OFFSETS, OFFSETS_PER_BATCH, names_member
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.protocol.messages.offset_commit import OffsetCommitRequestPartition
@@ -140,3 +140,40 @@ async def test_a_member_that_is_removed_during_a_large_commit_stores_no_more_of_
         codes = [part.error_code for part in (await committing).topics[0].partitions]
         assert codes == [0] * last + [ErrorCode.UNKNOWN_MEMBER_ID]
         assert await committed(wire, "g", partition=last) == (2, "")
+
+
+@pytest.mark.direct
+@pytest.mark.parametrize(("more", "end"), [(0, ")"), (2, ", 2 more)")])
+async def test_a_reset_is_logged_with_its_first_stored_offsets_and_a_consumers_commit_is_not(
+    tmp_path, caplog, more, end
+):
+    async with running_node(tmp_path, offsets_topic_num_partitions=1) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t", MAX_LOGGED_OFFSETS + more)
+        (connection,) = node.listener.connections
+        caplog.set_level("INFO", "walrusmq.audit")
+        caplog.clear()
+
+        for group, is_reset in (("assigning", False), ("g", True)):
+            request, version = await plain_commit(node, range(-1, MAX_LOGGED_OFFSETS + more), is_reset=is_reset)
+            request.group_id = group
+            await wire.ask(request, version)
+
+        moves = ", ".join(f"t-{index} to 9" for index in range(MAX_LOGGED_OFFSETS))
+        lines = [record.getMessage() for record in caplog.records if record.name == "walrusmq.audit"]
+        assert lines == [f"User:ANONYMOUS at 127.0.0.1 reset group g ({moves}{end}"]
+        assert list(connection.activity.groups) == ["assigning"]
+
+
+@pytest.mark.direct
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({}, False),
+        ({"generation_id_or_member_epoch": 0}, True),
+        ({"member_id": "m"}, True),
+        ({"group_instance_id": ""}, True),
+    ],
+)
+def test_any_one_of_its_ids_names_a_member(fields, expected):
+    assert names_member(commit_request("g", 1, **fields)) == expected

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
+from support.metadata.handler_fakes import FakeConnection, FakeContext
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.wire.group_members import commit, loaded, make_coordinator
 
 from walrusmq.broker.gateway import by_name
 from walrusmq.broker.gateway.link import NoResponse
+from walrusmq.broker.handlers.offset_fetch import response_or_close
+from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, ErrorCode, NotCoordinator
-from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from walrusmq.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestTopic,
+    OffsetFetchResponse,
+    OffsetFetchResponseGroup,
+)
 
 SETTINGS = {"offsets_topic_num_partitions": 1, "gateway_listen": "127.0.0.1:0"}
 
@@ -57,3 +65,27 @@ async def test_versions_up_to_3_have_the_groups_error_in_each_partition(tmp_path
             codes = [part.error_code for topic in response.topics for part in topic.partitions]
             assert codes == ([ErrorCode.NOT_COORDINATOR] * 2 if version <= 3 else [])
             assert response.error_code == (ErrorCode.NOT_COORDINATOR if version >= 2 else 0)
+
+
+@pytest.mark.parametrize("has_groups", [False, True])
+@pytest.mark.parametrize(
+    ("code", "is_librdkafka", "sign_of_consumer", "closes"),
+    [
+        (ErrorCode.NOT_COORDINATOR, True, "require_stable", True),
+        (ErrorCode.COORDINATOR_NOT_AVAILABLE, True, "membership", True),
+        (ErrorCode.NOT_COORDINATOR, True, None, False),
+        (ErrorCode.NOT_COORDINATOR, False, "membership", False),
+        (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, True, "membership", False),
+    ],
+)
+def test_only_a_librdkafka_consumer_is_disconnected_in_place_of_being_sent_elsewhere(
+    has_groups, code, is_librdkafka, sign_of_consumer, closes
+) -> None:
+    context = FakeContext(None, 7 + has_groups, FakeConnection(is_librdkafka=is_librdkafka))
+    if sign_of_consumer == "membership":
+        context.connection.activity.note_group("g")
+    request = OffsetFetchRequest(require_stable=sign_of_consumer == "require_stable")
+    fields = {"groups": [OffsetFetchResponseGroup(error_code=code)]} if has_groups else {"error_code": code}
+    response = OffsetFetchResponse(**fields)
+
+    assert response_or_close(request, response, context) is (CLOSE_CONNECTION if closes else response)

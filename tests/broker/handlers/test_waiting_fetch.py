@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -148,3 +149,24 @@ async def test_the_largest_possible_max_wait_is_accepted_and_capped(
         monkeypatch.setattr(f"walrusmq.broker.{package}.fetch.MAX_WAIT_MS", 10)
         data = only_partition(await reader.ask(fetch("t", 1, max_wait_ms=2**31 - 1), 12))
         assert (data.error_code, found_in(data)) == (0, [])
+
+
+@pytest.mark.parametrize("stored", [0, 1])
+@pytest.mark.parametrize(("min_bytes", "wait_s"), [(3 * BATCH, 2), (3 * BATCH + 1, 10)])
+async def test_a_fetch_waits_for_exactly_its_min_bytes_or_its_max_wait(
+    virtual_time, tmp_path, stored, min_bytes, wait_s
+):
+    async with a_node(tmp_path) as (_, writer, reader):
+        for _ in range(1 + stored):
+            await put_zeros(writer)
+        request = from_all(0, max_wait_ms=10_000, min_bytes=min_bytes)
+        began_s = virtual_time.elapsed_s
+        reader.send(request, 11)
+
+        for _ in range(2 - stored):
+            await asyncio.sleep(2 / (2 - stored))
+            await put_zeros(writer)
+        parts = (await reader.receive(request, 11)).responses[0].partitions
+
+        assert [len(found_in(part)) for part in parts] == [3, 0, 0]
+        assert virtual_time.elapsed_s - began_s == pytest.approx(wait_s, abs=0.1)

@@ -1,5 +1,6 @@
 """A Produce request with the same prefix as the previous one gets the same result as if it were fully decoded."""
 
+import asyncio
 import struct
 from pathlib import Path
 
@@ -10,9 +11,10 @@ from support.wire.group_members import commit, make_coordinator
 from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers import produce as handler
+from walrusmq.broker.handlers.records.produce_fast_path import MIN_WAIT_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.frames import encode_request
-from walrusmq.protocol.messages.produce import ProduceRequest
+from walrusmq.protocol.messages.produce import ProduceRequest, TopicProduceData
 
 INNER = batch_of(b"inner")
 
@@ -120,3 +122,74 @@ async def test_repeated_requests_cannot_write_to_an_internal_topic(tmp_path: Pat
         for _ in range(4):
             answer = only_partition(await wire.ask(produce("__consumer_offsets", INNER), 9))
             assert answer.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
+
+
+@pytest.mark.parametrize(("timeout_ms", "wait_s"), [(0, MIN_WAIT_S), (2500, 2.5), (40_000, 40)])
+async def test_each_response_that_waits_for_a_sync_times_out_by_its_own_request(
+    virtual_time, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, timeout_ms: int, wait_s: float
+) -> None:
+    request, held, waits_s = produce("t", INNER, timeout_ms=timeout_ms), [], []
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        for _ in range(3):
+            await wire.ask(request, 9)
+        monkeypatch.delattr(handler, "append_each")  # a request that reached the handler would now fail
+        monkeypatch.setattr("support.nodes.embedded.PATIENCE_S", 100)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(node.store.resources.commit, "request", lambda *sync: held.append(sync))
+            for _ in range(2):
+                began_s = virtual_time.elapsed_s
+                wire.send(request, 9)
+                await asyncio.sleep(0.75)
+                wire.send(request, 9)
+                for _ in range(2):
+                    assert only_partition(await wire.receive(request, 9)).error_code == ErrorCode.REQUEST_TIMED_OUT
+                    waits_s.append(virtual_time.elapsed_s - began_s)
+        for sync in held:
+            node.store.resources.commit.request(*sync)
+
+        assert waits_s == pytest.approx([wait_s, wait_s + 0.75] * 2, abs=0.3)
+        assert (node.metrics.entries_appended, node.metrics.bytes_appended) == (7, 7 * len(INNER))
+        assert only_partition(await wire.ask(request, 9)).base_offset == 7
+
+
+async def test_a_connection_remembers_its_last_few_kinds_of_request(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        (connection,) = node.listener.connections
+
+        async def gets_fast_path(kind: int) -> bool:
+            await wire.ask(produce("t", INNER, timeout_ms=10_000 + kind), 9)
+            return connection.fast_path is not None
+
+        kinds = range(handler.MAX_KINDS)
+        assert not any([await gets_fast_path(kind) for kind in kinds])
+        assert all([await gets_fast_path(kind) for kind in kinds])
+        assert [await gets_fast_path(kind) for kind in (handler.MAX_KINDS, 1, 0)] == [False, True, False]
+
+
+async def test_only_a_plain_request_with_one_batch_for_a_led_topic_gets_a_fast_path(tmp_path: Path) -> None:
+    usual = produce("t", INNER)
+    (topic,) = usual.topic_data
+    two_batches = TopicProduceData(name="t", partition_data=topic.partition_data * 2)
+    longest_id = "x" * handler.MAX_CACHED_ID_LENGTH
+    cases = [
+        (usual, 7, True),
+        (usual, 6, False),
+        (produce("t", INNER, acks=2), 9, False),
+        (ProduceRequest(acks=1, topic_data=[topic, topic]), 9, False),
+        (ProduceRequest(acks=1, topic_data=[two_batches]), 9, False),
+        (ProduceRequest(acks=1, topic_data=[topic], transactional_id=longest_id), 9, True),
+        (ProduceRequest(acks=1, topic_data=[topic], transactional_id=longest_id + "x"), 9, False),
+        (produce("t", None), 9, False),
+        (produce("unknown", INNER), 9, False),
+    ]
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        (connection,) = node.listener.connections
+        for request, version, is_fast in cases:
+            for _ in range(2):
+                await wire.ask(request, version)
+            assert (connection.fast_path is not None) == is_fast, request
