@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from support.nodes.sealed_replicas import flip
-from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, roll
+from support.segments.segment_stores import NOW_MS, TOPIC_ID, Image, a_partition, a_store, append, append_durably, roll
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.segments.leader.partition_lookups import (
@@ -117,3 +117,13 @@ async def test_the_first_lookup_after_a_clean_stop_loads_the_indexes(tmp_path):
     await store.stop()
 
     assert (found, partition.saved_state) == ((9, 1), None)
+
+
+async def test_the_largest_timestamp_of_a_recovered_log_counts_while_a_later_record_waits_for_its_sync(store, disk):
+    await append_durably(a_partition(store), "a", "b", timestamps=[9, 5])
+    store.release(TOPIC_ID, 0)
+    partition = a_partition(store)
+
+    with disk.held("fdatasync"):
+        append(partition, "c", timestamps=[20])
+        assert await offset_of_max_timestamp(partition) == (9, 0)

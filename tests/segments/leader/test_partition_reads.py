@@ -538,3 +538,34 @@ async def test_fresh_records_are_verified_only_on_request(store):
 
     with pytest.raises(KafkaStorageError, match="is damaged"):
         read_bytes(partition, 1)
+
+
+@pytest.mark.parametrize("fault", ["truncated", "I/O error"])
+async def test_a_segment_that_fails_while_it_is_copied_into_a_joined_read_gives_an_error(store, disk, fault):
+    partition, image = await with_segments(store, ["0"], ["1"])
+    first = CommittedRead(read_records(partition, 0, 1000, True))
+
+    if fault == "truncated":
+        disk.ftruncate(first.records.handle.fd, image.sealed[0].size_bytes - 1)
+    else:
+        disk.fail("pread")
+
+    with pytest.raises(KafkaStorageError):
+        read_on(partition, first, 0, 1000, is_committed_only=False)
+    assert not store.resources.handles.pinned
+
+
+async def test_a_disk_error_while_a_committed_read_is_cut_is_no_sign_of_damage(store, disk):
+    partition = a_partition(store, config=NEVER)
+    reasons = []
+    partition.request_rollover = lambda _, reason: reasons.append(reason)
+    append(partition, "old")
+    read_bytes(partition, 0)
+    append(partition, "fresh, and so not verified")
+    write(partition, 1, b"open")
+
+    disk.fail("pread")
+    with pytest.raises(KafkaStorageError, match="can't be read at offset 1"):
+        read_committed(partition, 1, 1000, True)
+
+    assert (reasons, store.resources.handles.pinned) == ([], 0)

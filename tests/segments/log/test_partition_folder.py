@@ -9,6 +9,7 @@ from random import Random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.consensus.journal import fail, heal
 from support.disks.lossy_disk import LossyDisk
 from support.seeds import seeds
 from support.segments.histories import a_folder, after_power_loss, contents
@@ -231,3 +232,78 @@ def test_a_log_leaves_its_folder_only_if_it_is_replaced_or_is_kept_and_reported(
     for step in [*model.chance.sample(steps, 3), model.remove_leftovers]:
         step()
         model.check()
+
+
+def folder_with(disk: LossyDisk, *names: str) -> PartitionFolder:
+    """Each file has its name as its content. The names lack the first nine zeros."""
+    folder = a_folder(disk)
+    for name in names:
+        write_durably(disk, f"{folder.path}/000000000{name}", name.encode())
+    return folder
+
+
+def short_names(files: dict[str, bytes]) -> dict[str, str]:
+    return {path.rpartition("/")[2].lstrip("0"): content.decode() for path, content in files.items()}
+
+
+def test_a_folder_lists_its_segments_and_the_logs_that_have_records() -> None:
+    disk = LossyDisk()
+    folder = folder_with(disk, "1.log", "2-1.log", "2.log", "3.index", "5.other")
+    write_durably(disk, folder.file(4, "log"), b"")
+
+    assert folder.log_sizes() == {1: {0: 5}, 2: {0: 5, 1: 7}, 3: {}, 4: {0: 0}}
+    assert folder.segment_ids() == {1, 2, 3, 4}
+    assert (sorted(folder.logs()), folder.logs((2, 1))) == ([(1, 0), (2, 0), (2, 1)], [(2, 1)])
+
+
+@pytest.mark.parametrize(("requested", "made"), [(2, {"1-2.log": "1-1.log"}), (0, {"1.log": "1-1.log", "1.gaps": ""})])
+def test_a_renamed_log_loses_everything_that_describes_either_generation(requested: int, made: dict[str, str]) -> None:
+    disk = LossyDisk()
+    stem = f"1-{requested}" if requested else "1"
+    derived = [f"{each}.{suffix}" for each in ("1-1", stem) for suffix in ("index", "aborts", "gaps")]
+    folder = folder_with(disk, "1-1.log", "1.checkpoint", "1.producers", *derived)
+
+    folder.rename_log(1, 1, requested)
+
+    for _ in range(5):
+        assert short_names(after_power_loss(disk)) == {"1.producers": "1.producers", **made}
+
+
+def test_a_failed_sync_is_remembered_even_if_the_disk_refuses_the_mark() -> None:
+    disk = LossyDisk()
+    folder = folder_with(disk, "1.log")
+    fd = disk.open(folder.file(1, "log"))
+    folder.sync_log(fd, 1)
+    assert not folder.is_unsynced(1)
+
+    fail(disk, "fdatasync")
+    with pytest.raises(OSError, match="injected"):
+        folder.sync_log(fd, 1)
+    fail(disk, "open")
+    folder.mark_unsynced(2)
+    heal(disk)
+    assert [folder.is_unsynced(each) for each in (1, 2, 3)] == [True, True, False]
+
+    for each in 1, 2:
+        folder.unmark_unsynced(each)
+        assert not folder.is_unsynced(each)
+
+
+def test_checkpoints_are_removed_durably_and_nothing_else_is() -> None:
+    disk = LossyDisk()
+    folder = folder_with(disk, "1.log", "1.checkpoint", "2.checkpoint")
+
+    folder.remove_checkpoints()
+
+    assert [list(short_names(after_power_loss(disk))) for _ in range(5)] == [["1.log"]] * 5
+
+
+def test_moved_logs_take_the_topics_name_along_and_leave_nothing_that_describes_them() -> None:
+    disk = LossyDisk()
+    folder = folder_with(disk, "1-1.log", "1-1.index", "1-1.gaps", "1.checkpoint", "2.log")
+    write_durably(disk, f"{folder.path}/topic", b"t")
+
+    folder.move_logs([(1, 1)], "/data/kept")
+
+    assert short_names(contents(disk, "/data/kept")) == {"1-1.log": "1-1.log", "topic": "t"}
+    assert set(short_names(contents(disk, folder.path))) == {"2.log", "topic"}

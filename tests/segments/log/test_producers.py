@@ -10,20 +10,25 @@ from walrusmq.protocol.errors import (
     InvalidProducerEpoch,
     KafkaError,
     KafkaStorageError,
+    NotEnoughReplicas,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
 )
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.protocol.records.header import MAX_SEQUENCE, parse_header
+from walrusmq.protocol.records.markers import NO_NUMBER, Marker
 from walrusmq.segments.log import producers as producers_module
 from walrusmq.segments.log.producer_snapshots import decode_snapshot, encode_snapshot
 from walrusmq.segments.log.producers import (
     HAND_OVER_MS,
+    MAX_ADMITTED,
     REFUSAL_MS,
     REMEMBERED_BATCHES,
+    EarlierBatchesPending,
     ProducerBatch,
     Producers,
     ProducerTotals,
+    comes_after,
     sender_id,
 )
 
@@ -285,3 +290,83 @@ def test_after_a_wrong_clock_waits_and_ages_count_from_now() -> None:
         log.append(2, now_ms=NOW_MS + HAND_OVER_MS)
     assert log.producers.list_expected_retries(NOW_MS + REFUSAL_MS) == []
     assert log.producers.snapshot(NOW_MS + DAY_MS) == []
+
+
+def test_what_is_known_of_a_producer_follows_its_batches_and_markers() -> None:
+    def facts() -> tuple[int, ...]:
+        asked = producers.epoch_of, producers.last_seen_ms, producers.closed_number, producers.marker_end_offset
+        return tuple(ask(7) for ask in asked)
+
+    producers = Producers()
+    assert facts() == (-1, -1, NO_NUMBER, -1)
+
+    producers.record(7, 2, ProducerBatch(0, 4, 10, 15, 0), 100)
+    assert (facts(), producers.last_offsets(100), producers.last_markers(100)) == (
+        (2, 100, NO_NUMBER, -1),
+        {7: 14},
+        set(),
+    )
+
+    producers.record_marker(Marker(7, 2, 5, is_commit=True), 16, 200)
+    assert (facts(), producers.last_offsets(200), producers.last_markers(200)) == ((2, 200, 5, 16), {7: 14}, {15})
+
+    producers.record_marker(Marker(7, 3, NO_NUMBER, is_commit=False), 17, 300)
+    assert (facts(), producers.last_offsets(300), producers.last_markers(300)) == ((3, 300, 5, 17), {}, {16})
+
+
+def test_a_retry_is_expected_of_each_producers_earliest_refused_or_lost_batch_until_it_comes_or_is_overdue() -> None:
+    producers, error = Producers(), NotEnoughReplicas("no")
+    for sequence in range(3):
+        producers.record(1, 0, ProducerBatch(sequence, sequence, sequence, sequence + 1, 0), 0)
+    producers.refuse_lost(3, error, 0)
+    assert producers.list_expected_retries(0) == []
+
+    producers.refuse_lost(1, error, 0)
+    for sequence in 5, 6, 4:
+        producers.refuse(2, 0, sequence, error, 0)
+    for epoch, sequence in (0, 5), (1, 9):
+        producers.refuse(3, epoch, sequence, error, 0)
+    assert producers.list_expected_retries(REFUSAL_MS - 1) == [(1, 0, 1), (2, 0, 4), (3, 1, 9)]
+    assert producers.list_expected_retries(REFUSAL_MS) == []
+
+    for producer_id, epoch, sequence in (1, 0, 0), (2, 0, 4), (3, 2, 0):
+        producers.record(producer_id, epoch, ProducerBatch(sequence, sequence, 9, 10, 0), 0)
+    assert producers.list_expected_retries(0) == [(1, 0, 1)]
+
+    producers.refuse(1, 0, 8, error, REFUSAL_MS)
+    assert producers.list_expected_retries(REFUSAL_MS) == [(1, 0, 8)]
+
+
+def test_only_the_latest_admitted_batches_of_unknown_producers_pass_during_a_hand_over() -> None:
+    producers = Producers()
+    producers.await_hand_over(0)
+    for producer_id in range(MAX_ADMITTED + 1):
+        producers.admit(producer_id, 0, 5)
+    producers.record(2, 0, ProducerBatch(0, 0, 0, 1, 0), 0)
+
+    assert producers.check(1, 0, 5, 5, 0) is None
+    for producer_id, sequence in (0, 5), (1, 6), (2, 5):
+        with pytest.raises(EarlierBatchesPending):
+            producers.check(producer_id, 0, sequence, sequence, 0)
+
+
+def test_a_seal_frees_the_expired_producers_and_the_nodes_totals_follow() -> None:
+    totals = ProducerTotals()
+    producers, other = Producers(100, totals), Producers(100, totals)
+    for producer_id in range(3):
+        producers.record(producer_id, 0, ProducerBatch(0, 0, 0, 1, 0), 10 * producer_id)
+    other.restore(producers.snapshot(20))
+    assert (totals.partitions, totals.producers) == (2, 6)
+
+    assert [each.producer_id for each in producers.snapshot_and_expire(100)] == [1, 2]
+    assert (len(producers), totals.partitions, totals.producers) == (2, 2, 5)
+
+    other.clear()
+    assert (totals.partitions, totals.producers) == (1, 2)
+
+
+def test_half_of_all_sequence_numbers_come_after_any_one() -> None:
+    half = MAX_SEQUENCE // 2
+    for other in 0, 5, MAX_SEQUENCE:
+        found = [comes_after((other + distance) & MAX_SEQUENCE, other) for distance in (-1, 0, 1, half, half + 1)]
+        assert found == [False, False, True, True, False]

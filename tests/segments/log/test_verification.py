@@ -28,7 +28,7 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 from walrusmq.segments.log import running_sums, scanner, verification
-from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
+from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S, FreshOffsets
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -295,3 +295,18 @@ async def test_a_read_of_fresh_records_does_not_believe_the_older_headers_before
     with pytest.raises(KafkaStorageError, match=log.name):
         read_bytes(partition, 2)
     await store.stop()
+
+
+def test_a_record_counts_as_fresh_only_if_it_is_and_a_steady_reader_at_the_end_never_verifies(chance):
+    for longest_pause_s in FRESH_S / 4, 2 * FRESH_S:
+        fresh, now_s, appended_s = FreshOffsets(), 0.0, [0.0]
+        assert not fresh.is_fresh(0, 1, now_s)
+
+        for _ in range(100):
+            appended_s.append(now_s)
+            now_s += chance.uniform(0, longest_pause_s)
+            end_offset = len(appended_s)
+
+            trusted = [offset for offset in range(end_offset) if fresh.is_fresh(offset, end_offset, now_s)]
+            assert all(now_s - appended_s[offset] < FRESH_S for offset in trusted)
+            assert longest_pause_s > FRESH_S or end_offset - 1 in trusted

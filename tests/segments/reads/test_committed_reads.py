@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.sealed_replicas import flip
-from support.segments.segment_stores import Image, a_partition, a_store, acknowledged, append, roll
+from support.segments.segment_stores import Image, a_partition, a_store, acknowledged, append, read_bytes, roll
 from support.segments.transactional_log import abort, commit, committed, write
 from support.waiting import until
 
@@ -18,10 +18,16 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed
+from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_records
 from walrusmq.segments.log import sealed_log
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.reads.committed_reads import MAX_ABORTS_PER_READ, RecordsWithAborts, cut_remote, empty_batch
+from walrusmq.segments.reads.committed_reads import (
+    MAX_ABORTS_PER_READ,
+    RecordsWithAborts,
+    cut_committed,
+    cut_remote,
+    empty_batch,
+)
 from walrusmq.segments.sealed.compacted_files import salvage
 from walrusmq.segments.segment import Abort, OpenSegment
 
@@ -271,3 +277,27 @@ def test_nothing_behind_damage_in_records_from_another_node_counts_as_stable() -
     assert cut_remote(intact + bytes(100), 12, 14, 3) == (intact, [], 12)
     with pytest.raises(KafkaStorageError):
         cut_remote(bytes(100), 12, 14, 3)
+
+
+async def test_a_region_is_cut_exactly_at_the_stable_offset_with_or_without_an_index_entry_there(store) -> None:
+    partition = a_partition(store, config=LogConfig(durability=Durability.NEVER))
+    count = 12
+    for _ in range(count):
+        append(partition, bytes(1500))
+    batch_bytes = partition.log.position // count
+    index, aborts = partition.log.indexes.offsets, partition.log.transactions.aborts
+
+    for first in 1, 3:
+        for max_bytes in (batches * batch_bytes for batches in range(1, count)):
+            available = len(read_bytes(partition, first, max_bytes))
+            for stable in range(first, count + 1):
+                region = read_records(partition, first, max_bytes, minimum_one=True)
+                cut = cut_committed(store.files, region, index, aborts, range(first - 1, stable), count, 7)
+
+                if stable == first:  # as if compaction had removed the requested offset
+                    assert cut == (empty_batch(first - 1, 7), [], first)
+                else:
+                    assert region.size == min(available, (stable - first) * batch_bytes)
+                    assert first + region.size // batch_bytes <= cut.end_offset <= stable
+                    region.handle.unpin()
+                assert not store.resources.handles.pinned
