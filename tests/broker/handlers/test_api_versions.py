@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 from support.metadata.handler_fakes import FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers import HANDLER_MODULES
-from walrusmq.broker.handlers.api_versions import FEATURES, api_versions
+from walrusmq.broker.handlers.api_versions import FEATURES, MAX_KEPT_SOFTWARE_LENGTH, api_versions
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
@@ -181,3 +183,27 @@ def test_version_4_needs_no_cluster_or_node_id() -> None:
     request, end = codec(ApiVersionsRequest, 4).decode(body)
     assert (request, end) == (hello(), len(body))
     assert answer(api_versions, request, FakeNode(), 4).error_code == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "version", "is_librdkafka", "stalls"),
+    [
+        ("librdkafka", "2.0.2", True, False),
+        ("librdkafka", "v2.1.0", True, True),
+        ("librdkafka", "2.10.0", True, False),
+        ("wrapper", "1.0-rdkafka-2.9.0", True, True),
+        ("wrapper", "2.3.0-rdkafka-2.16.0", True, False),
+        ("confluent-kafka-go", "2.3.0", True, True),
+        ("apache-kafka-java", "2.8.0", False, False),
+        ("n" * 100, "1" * 100, False, False),
+    ],
+    ids=lambda value: str(value)[:24],
+)
+def test_librdkafka_and_its_stalling_releases_are_recognized(name, version, is_librdkafka, stalls) -> None:
+    context: Any = FakeContext(FakeNode(), 3)
+
+    api_versions(ApiVersionsRequest(client_software_name=name, client_software_version=version), context)
+
+    connection, kept = context.connection, slice(MAX_KEPT_SOFTWARE_LENGTH)
+    assert (connection.is_librdkafka, connection.stalls_at_new_leader) == (is_librdkafka, stalls)
+    assert (connection.software, connection.software_version) == (name[kept], version[kept])

@@ -157,3 +157,21 @@ async def test_a_new_partition_is_served_at_once_and_after_a_restart(tmp_path: P
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         found = (await wire.ask(fetch("t", 0, partition=2), 11)).responses[0].partitions[0]
         assert (found.error_code, found.high_watermark) == (0, 1)
+
+
+@pytest.mark.parametrize(("count", "code"), [(5, ErrorCode.NONE), (6, ErrorCode.POLICY_VIOLATION)])
+def test_the_topics_of_a_request_share_its_limit_exactly(monkeypatch, count: int, code: ErrorCode) -> None:
+    monkeypatch.setattr("walrusmq.broker.handlers.create_partitions.MAX_PARTITIONS_PER_REQUEST", 5)
+
+    assert grow(with_topics("a", "b"), wish("a", 4), wish("b", count), validate_only=True) == [("a", code), ("b", code)]
+
+
+@pytest.mark.parametrize("is_by_hand", [False, True])
+@pytest.mark.parametrize("assigned", [[1], [1, 2]])
+def test_new_partitions_are_synced_if_replicated_and_automatic_unless_placed_by_hand(assigned, is_by_hand) -> None:
+    node = with_topics("a", assigned=assigned)
+
+    grow(node, wish("a", 3, *[assigned] * is_by_hand))
+
+    (command,) = node.proposed
+    assert (command.is_synced, command.is_automatic) == (len(assigned) > 1, not is_by_hand)

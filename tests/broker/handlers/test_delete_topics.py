@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from support.wire.raw_client import RawClient
 
 from walrusmq.broker.handlers.delete_topics import delete_topics
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.cli import main
 from walrusmq.client import Admin, BrokerError
 from walrusmq.protocol.errors import ErrorCode, UnknownTopicId
@@ -170,3 +172,14 @@ async def test_protection_is_refused_while_older_nodes_could_ignore_it(tmp_path:
         for change in (admin.create_topic("u", configs=configs), admin.alter_configs("t", configs)):
             with pytest.raises(BrokerError, match="needs feature level 6"):
                 await change
+
+
+@pytest.mark.parametrize(
+    ("partitions", "is_reserved", "code"), [(1, True, ErrorCode.INVALID_REQUEST), (2, True, 0), (1, False, 0)]
+)
+def test_the_registrys_topic_is_spared_unless_it_is_unusable(partitions: int, is_reserved: bool, code: int) -> None:
+    node = with_topics("other")
+    node.led = SimpleNamespace(is_reserved=lambda _: is_reserved)
+    node.apply(CreateTopic(topic_id=NOBODY, name=SCHEMAS_TOPIC, partitions=[NewPartition(assigned=[1])] * partitions))
+
+    assert [result[2] for result in delete(node, by_name("other"), by_id(NOBODY))] == [0, code]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -9,9 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode, answer
+from support.metadata.image_commands import create, roll
+from support.metadata.made_up_images import image_with
 
 from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIONS, describe_topic_partitions
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, ResourceType, SetConfigs
+from walrusmq.broker.metadata.members import DRAINING
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
 from walrusmq.runtime.timing import time_slicer
@@ -165,3 +170,77 @@ def test_a_page_can_pause_after_any_partition(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(time_slicer.TimeSlicer, "next", pause)
     ask(with_topics(wide=50), "wide")
     assert pause.await_count >= 50
+
+
+def segment_pages(sealed_counts: list[list[int]], limit: int) -> list[list[tuple[int, int, list[int]]]]:
+    """Each page's partitions: the topic's number, the index and the segments' ids."""
+    node = FakeNode()
+    for number, counts in enumerate(sealed_counts, 1):
+        node.apply(create(number, len(counts)))
+        for index, count in enumerate(counts):
+            for _ in range(count):
+                node.apply(roll(node.image, number, index))
+
+    pages, cursor = [], None
+    while cursor is not None or not pages:
+        assert len(pages) < 100
+        request = DescribeTopicPartitionsRequest(include_segments=True, sealed_segment_limit=limit, cursor=cursor)
+        told = answer(describe_topic_partitions, request, node, 0)
+        assert all(topic.partitions for topic in told.topics)
+
+        parts = [(int.from_bytes(topic.topic_id), part) for topic in told.topics for part in topic.partitions]
+        pages.append(
+            [(number, part.partition_index, [each.segment_id for each in part.segments]) for number, part in parts]
+        )
+        cursor = told.next_cursor
+    return pages
+
+
+@pytest.mark.parametrize(
+    ("sealed_counts", "limit", "pages"),
+    [
+        ([[2, 1]], 0, [[(1, 0, [3]), (1, 1, [2])]]),
+        ([[2, 1, 0]], 3, [[(1, 0, [1, 2, 3]), (1, 1, [1, 2]), (1, 2, [1])]]),
+        ([[3]], 3, [[(1, 0, [1, 2, 3, 4])]]),
+        ([[2, 2]], 3, [[(1, 0, [1, 2, 3])], [(1, 1, [1, 2, 3])]]),
+        ([[1], [1]], 1, [[(1, 0, [1, 2])], [(2, 0, [1, 2])]]),
+        ([[5, 1], [0]], 2, [[(1, 0, [1, 2])], [(1, 0, [3, 4])], [(1, 0, [5, 6]), (1, 1, [1, 2]), (2, 0, [1])]]),
+        ([[0, 3], [0, 1]], 2, [[(1, 0, [1]), (1, 1, [1, 2])], [(1, 1, [3, 4]), (2, 0, [1]), (2, 1, [1, 2])]]),
+        ([[5, 0, 1]], -1, [[(1, 0, [1, 2, 3, 4, 5, 6]), (1, 1, [1])], [(1, 2, [1, 2])]]),
+        ([[5]], 9, [[(1, 0, [1, 2, 3, 4])], [(1, 0, [5, 6])]]),
+    ],
+)
+def test_a_partitions_segments_are_split_only_if_they_fill_a_whole_page_and_the_client_allows_it(
+    monkeypatch: pytest.MonkeyPatch, sealed_counts: list[list[int]], limit: int, pages: list[Any]
+) -> None:
+    monkeypatch.setattr("walrusmq.broker.handlers.describe_topic_partitions.MAX_PAGE_SEGMENTS", 4)
+
+    assert segment_pages(sealed_counts, limit) == pages
+
+
+@pytest.mark.parametrize(
+    ("name", "draining", "include_copies", "members"),
+    [
+        (OFFSETS_TOPIC, 2, False, [[1], [2, 3], [3], [1, 3]]),
+        (OFFSETS_TOPIC, 1, False, None),
+        (OFFSETS_TOPIC, 2, True, None),
+        ("t", 2, False, None),
+    ],
+)
+def test_an_earlier_drain_command_does_not_see_its_node_in_offset_segments_that_do_not_need_it(
+    name: str, draining: int, include_copies: bool, members: list[list[int]] | None
+) -> None:
+    node = FakeNode()
+    node.image = image = image_with(sealed=[(1, 2), (2, 3), (2, 3)])
+    topic = image.topics_by_name[name] = image.topics_by_name.pop("t")
+    topic.name = name
+    topic.partitions[0].sealed[2] = replace(topic.partitions[0].sealed[2], size_bytes=0)
+    marked = [NamedValue(name=DRAINING, value="true")]
+    node.apply(SetConfigs(resource_type=ResourceType.BROKER, name=str(draining), configs=marked))
+    request = DescribeTopicPartitionsRequest(
+        include_segments=True, sealed_segment_limit=9, include_copies=include_copies
+    )
+
+    (described,) = answer(describe_topic_partitions, request, node, 0).topics[0].partitions
+
+    assert [segment.members for segment in described.segments] == (members or [[1, 2], [2, 3], [2, 3], [1, 2, 3]])

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from support.metadata.handler_fakes import FakeNode, FakePartition, answer
+from support.metadata.made_up_images import image_with
 
-from walrusmq.broker.handlers.list_offsets import list_offsets
+from walrusmq.broker.handlers.list_offsets import EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST_TIERED, list_offsets
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverSegment
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
 
 T0 = 1_700_000_000_000
@@ -163,3 +166,32 @@ def test_an_empty_request_gets_an_empty_response(node: FakeNode) -> None:
     assert answer(list_offsets, ListOffsetsRequest(replica_id=-1), node, 11).topics == []
     empty = ListOffsetsRequest(replica_id=-1, topics=[partitions("t")])
     assert answer(list_offsets, empty, node, 11).topics == []
+
+
+@pytest.mark.parametrize(
+    ("places", "local_start", "last_tiered", "first_pending"),
+    [
+        (["nodes", "nodes"], 2, -1, 2),
+        (["both", "nodes"], 2, 9, 10),
+        (["store", "both", "nodes"], 10, 19, 20),
+        (["nodes", "store", "both"], 20, -1, 2),
+        (["store", "empty", "both"], 10, 29, 30),
+    ],
+)
+def test_the_tiered_offsets_end_at_the_first_segment_that_is_missing_in_the_store_or_on_the_nodes(
+    node: FakeNode, places: list[str], local_start: int, last_tiered: int, first_pending: int
+) -> None:
+    kinds = {
+        "nodes": {},
+        "both": {"stored_key": "key"},
+        "store": {"stored_key": "key", "holders": ()},
+        "empty": {"size_bytes": 0, "holders": ()},
+    }
+    node.image = image_with(sealed=[(1,)] * len(places))
+    sealed = node.image.topics_by_name["t"].partitions[0].sealed
+    sealed[:] = [replace(segment, **kinds[place]) for segment, place in zip(sealed, places, strict=True)]
+    node.led.by_name["t"][0].config = LogConfig(is_stored=True)
+
+    offsets = [ask(node, timestamp)[2] for timestamp in (EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD)]
+
+    assert offsets == [local_start, last_tiered, first_pending]
