@@ -278,3 +278,23 @@ async def test_a_failure_to_take_a_snapshot_stops_the_log_and_is_reported() -> N
     assert type(refusal) is LogNotRunning
     assert [type(failure) for failure in failures] == [ZeroDivisionError]
     await log.stop()
+
+
+async def test_a_full_disk_of_a_single_node_delays_nothing_and_a_refill_restores_the_reserve(virtual_time) -> None:
+    disk = LossyDisk()
+    log, _ = await started(disk)
+    await log.propose(b"a")
+    disk.free_space = 0
+    await log.propose(bytes(60_000))
+    assert log.reserve.used_percent
+
+    fail(disk, "pwrite")
+    assert type((await outcomes([log.propose(b"refused")]))[0]) is ProposalRefused
+    heal(disk)
+    disk.free_space = None
+    await log.refill_reserve()
+    assert not log.reserve.used_percent
+
+    await log.propose(b"b")
+    assert virtual_time.elapsed_s < 0.1
+    await log.stop()

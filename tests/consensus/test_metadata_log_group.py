@@ -14,7 +14,11 @@ from support.consensus.log_group import FOLDER, LogGroup
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus import forwarding, metadata_log
-from walrusmq.consensus.errors import LogNotRunning, ProposalUncertain, TooManyProposals
+from walrusmq.consensus.entry import MAX_COMMAND_BYTES
+from walrusmq.consensus.errors import CommandTooLarge, LogNotRunning, ProposalUncertain, TooManyProposals
+from walrusmq.consensus.raft.configuration import AddLearner
+from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
+from walrusmq.consensus.raft.types import AppendRequest
 from walrusmq.consensus.reserve import CATCH_UP_BYTES
 from walrusmq.protocol.errors import InvalidRequest, KafkaError
 
@@ -324,3 +328,113 @@ async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues(vi
         assert await answer == b"done meanwhile"
         assert await leader.propose(b"later") == b"done later"
         assert leader.core.leadership is not None
+
+
+async def test_a_leader_gives_way_to_a_chosen_member_and_a_follower_has_nothing_to_give(virtual_time) -> None:
+    async with running_group() as group:
+        await group.grow(2, 3)
+        leader = await group.leader()
+        successor, other = group.followers()
+
+        other.give_way({1, 2, 3})
+        leader.give_way({successor.core.node_id})
+        assert (other.leader, leader.core.leadership.is_transferring) == (leader.core.node_id, True)
+
+        await asyncio.sleep(0.005)
+        assert successor.core.may_serve
+
+
+@pytest.mark.parametrize("others", [(), (2, 3)])
+async def test_a_leader_with_an_unsynced_change_of_members_resigns_unless_it_is_the_only_voter(virtual_time, others):
+    async with running_group() as group:
+        await group.grow(*others)
+        leader = await group.leader()
+
+        leader.core.change_members(AddLearner(4, "node4", 4))
+        leader.give_way({1, 2, 3})
+
+        assert (leader.core.leadership is None) == bool(others)
+
+
+async def test_the_news_of_a_leaders_crash_starts_an_election_before_any_timeout(virtual_time) -> None:
+    async with running_group() as group:
+        await group.grow(2, 3)
+        crashed = (await group.leader()).core.node_id
+        await asyncio.sleep(0.1)
+        await group.stop(crashed)
+        began_s = virtual_time.elapsed_s
+
+        for log in group.logs.values():
+            log.leader_has_crashed(crashed)
+        await group.leader()
+        assert virtual_time.elapsed_s - began_s < 0.08
+
+        await group.start(crashed)
+        await asyncio.sleep(0.5)
+        await (await group.leader()).transfer_leadership({crashed}, 1)
+        term = group.logs[crashed].term
+        await asyncio.sleep(1)
+        assert {(log.leader, log.term) for log in group.logs.values()} == {(crashed, term)}
+
+
+async def test_only_the_leader_takes_a_forwarded_command_and_answers_with_its_place(virtual_time) -> None:
+    async with running_group() as group:
+        await group.grow(2, 3)
+        leader = await group.leader()
+        follower = group.followers()[0]
+        index = leader.core.log.last_index + 1
+
+        leader.propose_forwarded(b"given up").cancel()
+        too_large = bytes(MAX_COMMAND_BYTES + 1)
+        asked = [(leader, b"a"), (follower, b"b"), (leader, too_large)]
+        place, *errors = await outcomes([log.propose_forwarded(command) for log, command in asked])
+
+        assert (place, list(map(type, errors))) == ((index + 1, leader.term), [NotLeader, CommandTooLarge])
+        await group.agree(lambda applied: applied == [b"given up", b"a"])
+
+
+async def test_commands_that_wait_on_a_deposed_leader_go_to_the_next_or_back_to_their_follower(virtual_time) -> None:
+    async with running_group() as group:
+        await group.grow(2, 3)
+        leader = await group.leader()
+        answers = [leader.propose(b"own"), leader.propose_forwarded(b"a follower's")]
+
+        leader.give_way({1, 2, 3})
+
+        own, forwarded = await outcomes(answers)
+        assert (own, type(forwarded)) == (b"done own", NotLeader)
+
+
+async def test_invalid_messages_are_refused_and_those_beyond_the_inbox_are_dropped(virtual_time, monkeypatch) -> None:
+    async with running_group() as group:
+        await group.grow(2, 3)
+        log = group.followers()[0]
+        group.cut_off = {log.core.node_id}
+        monkeypatch.setattr(metadata_log, "MAX_INBOX_MESSAGES", 2)
+        await asyncio.sleep(0.001)
+
+        def heartbeat(term: int, prev_term: int = 0) -> AppendRequest:
+            return AppendRequest(
+                sender=1, to=log.core.node_id, term=term, prev_index=0, prev_term=prev_term, commit=0, round=1
+            )
+
+        with pytest.raises(InvalidRaftMessage):
+            log.received(heartbeat(50, prev_term=-1))
+        for term in 51, 52, 53:
+            log.received(heartbeat(term))
+
+        await asyncio.sleep(0.001)
+        assert log.term == 52
+
+
+async def test_a_log_is_new_until_its_first_entry_and_alone_until_it_has_a_second_member(virtual_time) -> None:
+    async with running_group() as group:
+        founder, joining = group.logs[1], await group.start(2)
+        assert [(log.is_new, log.is_alone, log.term) for log in (founder, joining)] == [
+            (True, True, 1),
+            (True, False, 0),
+        ]
+
+        await founder.change_members(AddLearner(2, "node2", 2))
+        assert await joining.wait_until(lambda: not joining.is_new, 1)
+        assert (founder.is_new, founder.is_alone) == (False, False)

@@ -120,3 +120,26 @@ def test_a_release_during_a_fill_leaves_no_hole(monkeypatch: pytest.MonkeyPatch)
     content = disk.pread(disk.open(f"{FOLDER}/reserve"), RESERVE_BYTES, 0)
     assert len(content) == RESERVE_BYTES
     assert bytes(BLOCK_BYTES) not in content
+
+
+@pytest.mark.parametrize(
+    ("free_blocks", "written_blocks", "percent"), [(1, 0, 0), (1, 1, 0), (1, 9, 25), (0, BLOCKS, 100), (999, 9, 0)]
+)
+def test_a_write_takes_from_the_reserve_only_what_the_disk_lacks(free_blocks, written_blocks, percent) -> None:
+    storage, disk = on_a_full_disk()
+    disk.free_bytes = lambda path: free_blocks * BLOCK_BYTES
+
+    assert storage.reserve.percent_used_by(written_blocks * BLOCK_BYTES) == percent
+
+
+def test_a_new_term_on_a_full_disk_gives_back_what_it_has_drawn_and_no_other_refills_the_reserve() -> None:
+    storage, disk = on_a_full_disk()
+    path = f"{FOLDER}/reserve"
+    disk.before_call = lambda name: setattr(disk, "free_space", None) if name == "replace" else None
+
+    storage.persist(HardState(2), None, [], 0)
+    assert disk.size_of(path) == RESERVE_BYTES
+
+    assert storage.reserve.release(1)
+    storage.persist(HardState(3), None, [], 0)
+    assert disk.size_of(path) == RESERVE_BYTES - BLOCK_BYTES

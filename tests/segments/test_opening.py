@@ -21,6 +21,8 @@ from support.segments.segment_stores import (
 
 from walrusmq.protocol.errors import KafkaStorageError, OutOfOrderSequenceNumber
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.disk.whole_files import read_whole
+from walrusmq.segments.log.expected_files import EXPECTED_FILE
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import EarlierBatchesPending
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -203,3 +205,22 @@ async def test_offsets_below_the_log_start_are_never_used_again(restarted):
     restarted.image.move_log_start(9)
 
     assert append(a_partition(store, restarted.image), "x").base_offset == 9
+
+
+async def test_a_shortened_log_reuses_no_offset_even_if_the_disk_refuses_its_floor(restarted, disk):
+    def shorten(path):
+        os.truncate(path, 0)
+        disk.fail("pwrite", path=".floor", times=100)
+
+    partition = a_partition(await restarted.after("stop", meanwhile=shorten), restarted.image)
+
+    assert partition.log_end_offset >= 2
+    assert partition.recovery.needs_rollover
+
+
+async def test_an_open_log_that_no_other_file_proves_is_expected_at_the_next_start(restarted):
+    store = await restarted.after("stop", meanwhile=lambda path: os.unlink(path.removesuffix("log") + "producers"))
+
+    a_partition(store, restarted.image)
+
+    assert b"/0000000002.log 1\n" in read_whole(store.files, f"{store.folder}/{EXPECTED_FILE}")

@@ -521,3 +521,24 @@ async def test_urgent_requests_have_a_limit_of_their_own_and_end_with_their_conn
 
         await until(lambda: len(cancelled) == 3)
         assert cancelled.count(NodeHeartbeatRequest) == 2
+
+
+async def test_a_stop_returns_only_once_the_cancelled_requests_have_cleaned_up(virtual_time) -> None:
+    cleaned = []
+
+    async def slow_to_end(request: Any, peer: Any) -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(1)
+            cleaned.append(request)
+
+    living = await Node(2).start()
+    living.answer = slow_to_end
+    async with RawDialer.to(living.address) as raw:
+        await raw.greet()
+        raw.request(1, NodeHeartbeatRequest())
+        await until(lambda: living.requests)
+
+        await living.stop()
+        assert len(cleaned) == 1

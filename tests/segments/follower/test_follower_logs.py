@@ -208,3 +208,13 @@ async def test_only_the_latest_offer_is_recent_and_only_for_a_while(tmp_path: Pa
     assert not offers.has_recent(KEY, 3, 9)
     assert not offers._latest_at_s
     await store.stop()
+
+
+async def test_a_replica_that_has_lost_whole_batches_leaves_nothing_to_set_aside(tmp_path: Path) -> None:
+    node = Follower(tmp_path)
+    await take(node.follow(), *BATCHES)
+    await node.restart(meanwhile=lambda: node.path.write_bytes(BATCHES[0]))
+
+    assert (await node.recovered()).log.end_offset == 1
+    assert (node.losses, node.store.names_set_aside()) == ([len(BATCHES[0])], [])
+    await node.store.stop()

@@ -532,3 +532,14 @@ async def test_an_offer_ends_when_its_segment_or_a_later_one_opens(node, opened_
 
     assert node.store.offers.has(KEY, 2) == is_kept
     assert (len(replica.producers), replica.log.has_file) == (opened_id == 2, opened_id == 2)
+
+
+async def test_a_stop_cancels_the_checks_of_replicas(virtual_time, node):
+    await take(node.follow(), BATCH)
+    damage(node.path)
+    node.store.verify_replica(KEY, SEGMENT.id)
+
+    await node.store.followed.stop()
+    await asyncio.sleep(1)
+
+    assert node.named == []

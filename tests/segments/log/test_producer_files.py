@@ -7,15 +7,27 @@ import os
 from pathlib import Path
 
 import pytest
+from support.consensus.journal import fail, heal
+from support.disks.lossy_disk import LossyDisk
+from support.segments.histories import a_folder
 from support.segments.segment_stores import NOW_MS, Image, a_partition, a_store, append, roll
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.handles import HandlePool, LogFile
+from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import PRODUCERS, PartitionFolder
-from walrusmq.segments.log.producer_files import load_producers, read_producers, write_producers
+from walrusmq.segments.log.producer_files import (
+    load_producers,
+    observe_log,
+    read_producers,
+    save_producers,
+    write_producers,
+)
 from walrusmq.segments.log.producers import ProducerBatch, Producers, ProducerSnapshot
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import SegmentStore
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -80,3 +92,22 @@ async def test_an_unreadable_segment_is_skipped_with_a_logged_error(
     assert "0000000003.log" in caplog.text
     assert len(producers) == 2
     await store.stop()
+
+
+def test_state_that_the_disk_refuses_stays_in_memory_until_it_is_saved_durably() -> None:
+    disk = LossyDisk()
+    folder = a_folder(disk)
+    log = OpenLog(OpenSegment(2, 1, 0, 10, (1,)), folder, LogFile(HandlePool(disk, 1), folder.file(2, "log")), disk)
+    producers = Producers()
+    producers.restore([ProducerSnapshot(7, 0, 0, ())])
+    observe_log(disk, log.file.path, log.place(), producers, 0)  # an empty log needs no file
+    snapshot = producers.snapshot(0)
+
+    fail(disk, "pwrite")
+    save_producers(disk, log, snapshot)
+    assert log.unwritten_producers == snapshot
+
+    heal(disk)
+    save_producers(disk, log, snapshot)
+    disk.crash()
+    assert (log.unwritten_producers, read_producers(disk, folder, 2, 10)) == (None, snapshot)

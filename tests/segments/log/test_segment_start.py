@@ -220,3 +220,31 @@ async def test_the_journal_takes_first_files_only_from_their_feature_level_on(tm
         await nodes.put(b"x", producer=Producer(7, 0, 0))
         await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL)
         assert nodes[1].store.resources.commit.journal.has_starts == is_journaled
+
+
+@pytest.mark.parametrize("reason", ["too large", "disk is tight"])
+async def test_first_files_that_the_journal_does_not_take_are_synced_by_themselves(tmp_path, monkeypatch, reason):
+    story = Offered(tmp_path).start()
+    if reason == "too large":
+        monkeypatch.setattr("walrusmq.segments.sync.commit.MAX_JOURNALED_BYTES", 10)
+    else:
+        story.disk.room = 10_000
+
+    await story.offer(1)
+    assert story.journal_sizes() == []
+
+    await story.cut_power()
+    story.start().check()
+    await story.kill()
+
+
+async def test_first_files_leave_the_journal_for_their_own_folder_before_that_is_moved(tmp_path):
+    story = Offered(tmp_path).start()
+    for index in 1, 2:
+        await story.offer(index)
+    story.disk.calls.clear()
+
+    story.store.resources.commit.journal.sync_folder(story.store.folder_of("t", TOPIC_ID, 1).path)
+
+    assert story.disk.calls == ["fdatasync", "sync_folder", "sync_folder"]
+    await story.kill()

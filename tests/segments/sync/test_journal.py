@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import shutil
@@ -526,3 +527,28 @@ def test_no_other_error_hides_a_failed_flush_of_the_drive(monkeypatch):
     monkeypatch.setattr(journal.system, "max_sync_threads", 2)
     with pytest.raises(OSError, match="lost its cache"):
         journal.in_parallel(sync, range(2), per_thread=1)
+
+
+async def test_a_damaged_journal_is_kept_as_it_was_found(node):
+    for _ in range(2):
+        await node.write(0, 1)
+    await node.cut_power()
+    (path,) = node.folder.glob("topics/journal-*")
+    path.write_bytes(damaged := path.read_bytes().replace(node.acknowledged[0][0], bytes(300)))
+
+    (kept,) = node.start().store.names_set_aside()
+
+    assert (node.folder / kept).read_bytes() == damaged
+
+
+@pytest.mark.parametrize("failures", [0, 1])
+async def test_a_flush_that_fails_is_logged_and_repeated(virtual_time, node, caplog, failures):
+    await node.write(0, 1)
+    node.disk.fail("open", errno.EMFILE, path=".log", times=failures)
+    kept = node.store.resources.commit.journal
+
+    await asyncio.sleep(commit.FLUSH_S + 1)
+    assert (kept.is_empty, len(caplog.records)) == (not failures, failures)
+
+    await asyncio.sleep(commit.FLUSH_S)
+    assert kept.is_empty
