@@ -23,7 +23,7 @@ from support.wire.reading import found_in, only_partition
 from walrusmq.broker.gateway import upstreams
 from walrusmq.broker.gateway.listener import FORWARDED, Gateway
 from walrusmq.broker.node import Node
-from walrusmq.broker.server.handling import FETCH_KEY
+from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.alter_replica_log_dirs import (
@@ -39,6 +39,7 @@ from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.internal import Purpose
+from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -337,3 +338,17 @@ async def test_the_gateway_gives_up_on_a_silent_node(nodes: Nodes, wire: Wire, m
         assert values_in(await wire.ask(request, 12)) == {2: ErrorCode.NOT_LEADER_OR_FOLLOWER}
     await until(lambda: gateway(nodes[1]).upstreams.by_id[3].silent_checks == 0)
     assert values_in(await wire.ask(request, 12)) == {2: []}
+
+
+async def test_a_long_request_is_forwarded_like_a_short_one(nodes: Nodes, wire: Wire) -> None:
+    topic = await spread_topic(wire, nodes)
+    partitions = [ListOffsetsPartition(partition_index=index, timestamp=-1) for index in range(SHORT_ELEMENTS + 1)]
+    received = [node.metrics.requests[ListOffsetsRequest.SCHEMA.api_key] for node in nodes]
+
+    response = await wire.ask(ListOffsetsRequest(topics=[ListOffsetsTopic(name=topic, partitions=partitions)]), 7)
+
+    codes = {part.partition_index: part.error_code for part in response.topics[0].partitions}
+    assert [codes[index] for index in range(4)] == [0, 0, 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+    assert [node.metrics.requests[ListOffsetsRequest.SCHEMA.api_key] for node in nodes] == [
+        each + 1 for each in received
+    ]

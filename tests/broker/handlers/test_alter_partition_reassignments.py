@@ -112,6 +112,7 @@ async def reassign(node, replicas=None, *, version=1, client_id="test", is_gatew
         ((1, 2), {"to_automatic": True}, "POLICY_VIOLATION"),
         ((1, 2), {"copies": 2}, []),
         ((1, 2), {"copies": 1}, [(1, [1])]),
+        ((1, 2), {"copies": 0}, [(0, [])]),
         ((1, 2), {"copies": -2}, "INVALID_REPLICATION_FACTOR"),
         ((1, 2), {"copies": 4}, "INVALID_REPLICATION_FACTOR"),
     ],

@@ -144,6 +144,7 @@ async def test_a_member_that_is_removed_during_a_large_commit_stores_no_more_of_
 
 @pytest.mark.direct
 @pytest.mark.parametrize(("more", "end"), [(0, ")"), (2, ", 2 more)")])
+@pytest.mark.medium
 async def test_a_reset_is_logged_with_its_first_stored_offsets_and_a_consumers_commit_is_not(
     tmp_path, caplog, more, end
 ):

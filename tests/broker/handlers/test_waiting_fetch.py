@@ -153,6 +153,7 @@ async def test_the_largest_possible_max_wait_is_accepted_and_capped(
 
 @pytest.mark.parametrize("stored", [0, 1])
 @pytest.mark.parametrize(("min_bytes", "wait_s"), [(3 * BATCH, 2), (3 * BATCH + 1, 10)])
+@pytest.mark.medium
 async def test_a_fetch_waits_for_exactly_its_min_bytes_or_its_max_wait(
     virtual_time, tmp_path, stored, min_bytes, wait_s
 ):

@@ -9,6 +9,7 @@ from walrusmq.runtime.limits.log_budget import MAX_TEXT_LENGTH
 WRITING = Writing(acks=-1, is_idempotent=True, is_transactional=False)
 
 
+@pytest.mark.medium
 async def test_each_request_is_counted_once_with_its_bytes_also_on_the_fast_path(tmp_path):
     request = produce("t", batch_of(b"x"))
     async with running_node(tmp_path) as node, await Wire.to(node) as admin, await Wire.to(node) as wire:
@@ -56,6 +57,7 @@ def test_only_the_first_join_after_a_leave_comes_back(group):
     assert [activity.comes_back_to(name) for name in ("other", group)] == [False, False]
 
 
+@pytest.mark.medium
 async def test_a_connection_has_written_one_record_only_until_it_writes_anything_else(tmp_path):
     one, two = produce("t", batch_of(b"x")), produce("t", batch_of(b"x", b"y"))
     other, unknown = produce("other", batch_of(b"x"), acks=1), produce("unknown", batch_of(b"x"))

@@ -4,12 +4,15 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
+from support.nodes.embedded import produce
 from support.nodes.played_sockets import settled
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.server.dispatcher import MAX_KEPT_CLIENT_ID_BYTES, Dispatcher
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, SHORT_ELEMENTS, Route, when_ready
+from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.protocol.frames import decode_response, encode_request
+from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest, OffsetCommitResponse
 from walrusmq.protocol.messages.produce import ProduceRequest, TopicProduceData
@@ -185,3 +188,24 @@ async def test_a_stop_waits_for_pending_commits_within_its_grace_but_for_no_othe
 
     await asyncio.sleep(10)
     assert all(answered(client) == [1] for client in clients)
+
+
+@pytest.mark.parametrize(("excess", "kind"), [(0, "short"), (1, "long")])
+async def test_a_batch_that_is_too_large_for_the_pool_goes_to_the_long_handler(port, handlers, excess, kind):
+    def write(size_bytes):
+        return frame(request=produce("t", bytes(size_bytes)), version=8)
+
+    port.connect().send(write(LARGEST_POOLED_BYTES + 4 - len(write(0)) + excess))
+    await settled()
+
+    assert [call for call, _ in handlers.calls] == [kind]
+
+
+async def test_a_client_id_that_claims_more_bytes_than_its_frame_has_is_refused(port, handlers, caplog):
+    client, whole = port.connect(), encode_request(ApiVersionsRequest(), 0, 1, "app")
+
+    client.send(whole, whole.replace(b"\0\3app", b"\0\4app"))
+    await asyncio.sleep(1)
+
+    assert (answered(client), client.end[0]) == ([1], "closed")
+    assert "not a Kafka request" in caplog.text

@@ -52,6 +52,7 @@ def test_each_reason_for_another_address_is_logged_once(caplog):
     node = FakeNode()
     caplog.set_level("INFO", "walrusmq.connection")
     choose_address(context_of(node, NEIGHBOUR), LOCAL, LOCAL)
+    assert choose_address(context_of(node, NEIGHBOUR), ("node-1", 9092), NETWORK) == ("node-1", 9092)
     assert caplog.messages == []
 
     for vicinity in (NEIGHBOUR, NEIGHBOUR, DISTANT):

@@ -133,3 +133,21 @@ def test_a_topic_asks_for_its_replication_factor_or_else_for_its_minimum(copies,
 
     assert counts.asked_replicas.get("t") == asked
     assert list(counts.single_copy_topics) == ["t"] * (copies == 1)
+
+
+@pytest.mark.parametrize(
+    ("lineage", "is_stored", "segments"),
+    [({}, True, 2), ({"origins": "a"}, True, 6), ({"former_folder": "old"}, True, 6), ({"origins": "a"}, False, 0)],
+)
+def test_segments_in_an_earlier_folder_of_the_store_wait_for_their_upload_too(lineage, is_stored, segments):
+    image = image_with(sealed=[(1,)] * 4, partitions=2)
+    image.store = image.store._replace(folder="new")
+    image.store_lineage = image.store_lineage._replace(**lineage)
+    for partition in image.topics_by_name["t"].partitions:
+        for place, key in enumerate(["new/1", "old/2", "old/3"]):
+            partition.sealed[place] = replace(partition.sealed[place], stored_key=key)
+        partition.segments_changed()
+
+    counts = counted(image, is_stored=is_stored)
+
+    assert (counts.upload_bytes, counts.stored_segments) == (segments * SEGMENT_BYTES, 6)

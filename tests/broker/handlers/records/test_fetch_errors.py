@@ -101,3 +101,14 @@ def test_a_partition_keeps_its_storage_error_while_its_records_are_missing(
 
     found = data.error_code, data.high_watermark, data.last_stable_offset, data.log_start_offset
     assert found == ((STORAGE_ERROR, -1, -1, -1) if has_error else (0, high_watermark, 5, 0))
+
+
+def test_an_error_that_is_gone_at_the_next_read_no_longer_ends_the_wait(node):
+    errors = FetchErrors(FakeContext(node, 12))
+    holds_ms = [errors.hold_ms]
+
+    errors.add(wanted(), PartitionData(error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER))
+    holds_ms.append(errors.hold_ms)
+    errors.read_again()
+
+    assert [*holds_ms, errors.hold_ms] == [MAX_HOLD_MS, 0, MAX_HOLD_MS]

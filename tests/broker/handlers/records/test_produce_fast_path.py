@@ -125,6 +125,7 @@ async def test_repeated_requests_cannot_write_to_an_internal_topic(tmp_path: Pat
 
 
 @pytest.mark.parametrize(("timeout_ms", "wait_s"), [(0, MIN_WAIT_S), (2500, 2.5), (40_000, 40)])
+@pytest.mark.medium
 async def test_each_response_that_waits_for_a_sync_times_out_by_its_own_request(
     virtual_time, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, timeout_ms: int, wait_s: float
 ) -> None:
@@ -154,6 +155,7 @@ async def test_each_response_that_waits_for_a_sync_times_out_by_its_own_request(
         assert only_partition(await wire.ask(request, 9)).base_offset == 7
 
 
+@pytest.mark.medium
 async def test_a_connection_remembers_its_last_few_kinds_of_request(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
@@ -169,6 +171,7 @@ async def test_a_connection_remembers_its_last_few_kinds_of_request(tmp_path: Pa
         assert [await gets_fast_path(kind) for kind in (handler.MAX_KINDS, 1, 0)] == [False, True, False]
 
 
+@pytest.mark.medium
 async def test_only_a_plain_request_with_one_batch_for_a_led_topic_gets_a_fast_path(tmp_path: Path) -> None:
     usual = produce("t", INNER)
     (topic,) = usual.topic_data

@@ -1,14 +1,21 @@
 """What the errors in a Produce response lead to: counts, leader hints, older codes, or a closed connection."""
 
+from types import SimpleNamespace
+
 import pytest
 from support.metadata.handler_fakes import FakeContext, FakeNode
 from support.metadata.image_commands import create
 
-from walrusmq.broker.handlers.records.produce_responses import finish_response
+from walrusmq.broker.handlers.records.produce_responses import finish_response, refusal
 from walrusmq.broker.monitoring.node_metrics import new_metrics
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, PRODUCE_KEY
-from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.produce import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
+from walrusmq.protocol.errors import CorruptMessage, ErrorCode, InvalidTimestamp
+from walrusmq.protocol.messages.produce import (
+    PartitionProduceResponse,
+    ProduceResponse,
+    TopicProduceData,
+    TopicProduceResponse,
+)
 
 MOVED = ErrorCode.NOT_LEADER_OR_FOLLOWER
 CORRUPT = ErrorCode.CORRUPT_MESSAGE
@@ -48,7 +55,8 @@ def finished(node, *results, version=11, acks=1, is_gateway=False):
 def test_a_response_with_an_error_names_the_leaders_that_the_client_should_turn_to(node, results, how, leaders):
     response = finished(node, *results, **how)
 
-    assert [topic.partition_responses[0].current_leader.leader_id for topic in response.responses] == leaders
+    hints = [topic.partition_responses[0].current_leader for topic in response.responses]
+    assert [(hint.leader_id, hint.leader_epoch) for hint in hints] == [(leader, min(leader, 0)) for leader in leaders]
     addresses = {1: ("10.0.0.1", 9092, None), 2: ("two", 2000, "b")}
     endpoints = {each.node_id: (each.host, each.port, each.rack) for each in response.node_endpoints}
     assert endpoints == {leader: addresses[leader] for leader in leaders if leader > 0}
@@ -79,3 +87,14 @@ def test_without_acks_an_error_closes_the_connection_unless_the_client_has_no_ot
     node, code, is_gateway, outcome
 ):
     assert finished(node, (1, 0), (2, code), acks=0, is_gateway=is_gateway) is outcome
+
+
+@pytest.mark.parametrize(("error", "log_start_offset"), [(CorruptMessage("why"), -1), (InvalidTimestamp("why"), 7)])
+def test_a_refusal_has_no_offsets_but_the_log_start_if_the_log_has_checked_the_batch(node, error, log_start_offset):
+    topic, partition = TopicProduceData(name="topic-1"), SimpleNamespace(index=3, log_start_offset=7)
+
+    (answered,) = refusal(topic, partition, error, 1, FakeContext(node, 9)).responses
+
+    (part,) = answered.partition_responses
+    assert (answered.name, part.index, part.error_code, part.error_message) == ("topic-1", 3, error.code, "why")
+    assert (part.base_offset, part.log_append_time_ms, part.log_start_offset) == (-1, -1, log_start_offset)
