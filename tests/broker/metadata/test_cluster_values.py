@@ -404,3 +404,40 @@ def test_a_lost_limit_is_reported_only_beside_a_value_that_has_stayed_unasked(fo
 
     adopt_settings(settings, members.image, 1)
     assert len(list(differences.omissions(1, members.image, settings))) == is_reported
+
+
+def test_a_value_that_no_live_node_states_is_reported_and_so_is_one_that_a_reset_would_bring_back():
+    def reported():
+        return [each.what for each in differences.values_without_live_node(2, members.image, members.settings[2])]
+
+    def set_for_all(value):
+        members.apply(SetConfigs(resource_type=ResourceType.BROKER, configs=[NamedValue(name=RETENTION, value=value)]))
+
+    members = founded(FOREVER, {})
+    assert reported() == []
+
+    members.about(EndSession, 1)
+    assert reported() == [f"the cluster has {RETENTION}=-1 only from a node that is down"]
+
+    set_for_all("-1")
+    assert reported() == []
+
+    set_for_all("5000")
+    assert reported() == [f"a reset of {RETENTION} brings back {RETENTION}=-1, which only a node that is down has (1)"]
+
+    members.about(UnregisterNode, 1)
+    assert reported() == [f"a reset of {RETENTION} brings back {RETENTION}=-1, which no node was started with"]
+
+
+def test_a_node_and_its_cluster_report_the_capability_that_it_lacks():
+    members = founded({})
+    members.start(2, {}, without="the listener PLAINTEXT")
+
+    (own,) = differences.of_node(2, members.image, members.settings[2])
+    (common,) = differences.differing_capabilities(members.image)
+    assert own.what == "node 2 gets no partitions to lead, because it lacks the listener PLAINTEXT"
+    assert common.what == "nodes differ in the listener PLAINTEXT, which these lack: 2"
+
+    members.start(2, {})
+    assert members.advice(2) == ""
+    assert list(differences.differing_capabilities(members.image)) == []

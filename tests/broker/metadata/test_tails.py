@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import log2
 
 import pytest
@@ -22,10 +23,18 @@ from walrusmq.broker.metadata.commands import (
     SetHolders,
 )
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key, tail_key
-from walrusmq.broker.metadata.tails import Tail, command_tail, count_tails_to_keep, held_from
+from walrusmq.broker.metadata.tails import (
+    Tail,
+    command_tail,
+    count_tails_to_keep,
+    cut_to_tails,
+    held_from,
+    with_aborts_of,
+)
 from walrusmq.protocol.features import Feature
-from walrusmq.segments.segment import Abort, OpenTransaction
+from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment
 
 FOLDER = "cluster-0123456789ab"
 
@@ -132,3 +141,52 @@ def test_a_segment_has_few_tails_and_a_byte_is_uploaded_few_times(counts):
         uploaded += tails[-1].end_offset - tails[-1].first_offset
         assert len(tails) <= log2(end / min(counts)) + 2
     assert uploaded <= end * (log2(end / min(counts)) + 2)
+
+
+#: The first abort began before the segment, and the second in the first tail. A transaction is open at the end.
+TWO_TAILS = (
+    tail(100, 110, position=0, max_timestamp=9, abort_count=1, crossing_aborts=(Abort(6, 99, 105),)),
+    tail(110, 115, position=100, abort_count=2, crossing_aborts=(Abort(7, 100, 111),))._replace(
+        transactions=(OpenTransaction(8, 0, 112),)
+    ),
+)
+SEALED = SealedSegment(1, 1, 0, 100, 120, 200, 30, 118, (1,), abort_count=5, crossing_aborts=(Abort(5, 0, 119),))
+
+
+def test_a_segment_that_is_cut_to_its_tails_keeps_its_offsets_and_aborts_what_was_open():
+    facts = {"size_bytes": 150, "max_timestamp": 9, "max_timestamp_offset": 100, "abort_count": 3}
+    aborts = Abort(6, 99, 105), Abort(8, 112, 120)
+    assert cut_to_tails(SEALED, TWO_TAILS) == replace(SEALED, crossing_aborts=aborts, **facts)
+
+    covered = replace(SEALED, size_bytes=150)
+    assert cut_to_tails(covered, TWO_TAILS) == covered
+
+
+@pytest.mark.parametrize(
+    ("sealed_bytes", "log_bytes", "aborts_open"), [(200, 150, True), (200, 151, False), (150, 9, False)]
+)
+def test_a_salvage_aborts_the_open_transactions_only_if_all_after_the_tails_is_lost(
+    sealed_bytes, log_bytes, aborts_open
+):
+    salvaged = with_aborts_of(TWO_TAILS, replace(SEALED, size_bytes=sealed_bytes), log_bytes)
+    assert [abort.producer_id for abort in salvaged.crossing_aborts] == [6, 7, 5, *[8] * aborts_open]
+
+
+@pytest.mark.parametrize(
+    ("lost", "at_risk", "kept"), [(None, "15 and later", [150]), (1, "10 and later", [100]), (0, "0 and later", [])]
+)
+def test_a_sealed_segment_of_a_removed_node_goes_to_an_heir_as_far_as_its_tails_reach(applied, lost, at_risk, kept):
+    partition = applied.image.partition(topic_id(1), 0)
+    if lost is not None:
+        applied.apply(ForgetTails(topic_id=topic_id(1), lost_key=partition.tails[lost].stored_key))
+    applied.apply(roll(applied.image, entries=20))
+    assert list(map(str, offsets_only_on(applied.image, partition, [2]))) == [at_risk]
+
+    applied.apply(roll(applied.image, entries=0, next_leader=1, next_members=[1]))
+    assert list(map(str, offsets_only_on(applied.image, partition, [2]))) == [at_risk.replace("and later", "to 19")]
+
+    applied.apply(EndSession(node_id=2, incarnation=2))
+    applied.apply(RemoveNode(node_id=2, incarnation=2, heirs=[2, 1], loses_records=True))
+    found = [(each.size_bytes, each.end_offset, each.holders, each.version) for each in partition.sealed]
+    assert found == [(size_bytes, 20, (1,), 1) for size_bytes in kept]
+    check_image(applied.image)

@@ -13,12 +13,16 @@ from support.metadata.handler_fakes import FakeNode
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, SetFeatureLevel
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
+    SCHEMAS_TOPIC,
+    TRANSACTIONS_TOPIC,
     check_partition_total,
+    configs_in_effect,
     is_internal,
     validate_topic_name,
 )
 from walrusmq.broker.placement.members import assigned_with
 from walrusmq.broker.placement.topic_planner import TopicPlanner
+from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import ErrorCode, InvalidTopic, KafkaError, PolicyViolation
 from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.create_topics import (
@@ -274,3 +278,19 @@ def test_replicas_are_in_different_racks_also_under_a_leader_from_elsewhere() ->
     for partition in node.apply(plan(wanted("t", 6, -1), node)).partitions:
         for leader in racks:
             assert sorted(racks[each] for each in assigned_with(node.image, partition, leader)[:3]) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize(
+    ("given", "synced"),
+    [
+        ({"fsync": "interval"}, [TRANSACTIONS_TOPIC]),
+        ({"fsync": "interval", "schema.registry": "true"}, [TRANSACTIONS_TOPIC, SCHEMAS_TOPIC]),
+        ({"fsync": "never", "schema.registry": "true"}, []),
+    ],
+)
+def test_the_topics_that_give_out_numbers_sync_each_record_unless_nothing_is_synced(given, synced) -> None:
+    settings = Settings.load(given)
+    for name in (TRANSACTIONS_TOPIC, SCHEMAS_TOPIC, "t"):
+        implied = {"flush.messages": "1"} if name in synced else {}
+        assert configs_in_effect(name, {"retention.ms": "5"}, settings) == {"retention.ms": "5"} | implied
+        assert configs_in_effect(name, {"flush.messages": "9"}, settings) == {"flush.messages": "9"}

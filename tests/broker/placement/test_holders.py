@@ -155,3 +155,31 @@ def test_no_move_costs_a_live_replica_or_a_rack_and_the_moves_end(seed):
             segment = replace(segment, holders=tuple(wanted))
         else:
             pytest.fail(f"{segment} of {partition} keeps moving")
+
+
+@pytest.mark.parametrize(
+    ("holders", "given_up", "wanted"), [((1, 2, 3), (3,), [1, 2, 3]), ((1, 2), (), [1, 2]), ((1, 2), (3,), [1, 2, 4])]
+)
+def test_a_stopping_node_keeps_its_replica_and_gets_no_new_one(holders, given_up, wanted):
+    image, partition, segment = world(holders)
+    image.nodes[3].is_stopping = True
+    assert wanted_holders(image, partition, segment, LogConfig(), given_up) == wanted
+
+
+def test_an_empty_segment_stays_on_a_leaving_node_while_no_other_can_take_it():
+    assert wanted_holders(*world((1,), nodes=2, size=0, leaving=[1], dead=[2]), LogConfig()) == [1]
+
+
+@pytest.mark.parametrize(
+    ("options", "wanted"),
+    [
+        ({"emptiest": [4, 5]}, [1, 2, 4]),
+        ({"emptiest": [5, 4]}, [1, 2, 5]),
+        ({"emptiest": [4, 5], "passed_over": [4]}, [1, 2, 5]),
+        ({"is_settled": False}, [1, 2, 3]),
+    ],
+)
+def test_a_missing_rack_gets_its_replica_on_the_emptiest_able_node_once_the_cluster_has_settled(options, wanted):
+    image, partition, segment = world((1, 2, 3), racks="aaabb")
+    image.feature_level = FEATURE_LEVEL
+    assert wanted_holders(image, partition, segment, LogConfig(), **options) == wanted

@@ -1,13 +1,15 @@
 """The single rules behind the plans: room on disks, pools, heirs, next members, new partitions and the survey."""
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.metadata.commands import MarkLeaving, NewPartition
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.placement import relief
+from walrusmq.broker.placement import balance, relief
+from walrusmq.broker.placement.balance import Balance, Move, Plan
 from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.broker.placement.holdings import Holdings, fixed_partitions
 from walrusmq.broker.placement.layout import layout_of
@@ -19,14 +21,14 @@ from walrusmq.broker.placement.new_partitions import (
     places_of_more_partitions,
     places_of_new_topic,
 )
-from walrusmq.broker.placement.pools import collect_pools
+from walrusmq.broker.placement.pools import bytes_under_way, collect_pools
 from walrusmq.broker.placement.relief import plan_inheritance, plan_relief
 from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, is_uneven, size_classes
 from walrusmq.broker.placement.survey import survey
 from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
 from walrusmq.protocol.features import Feature
-from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.disk.disk_space import FULL_BYTES, DiskSpace
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -494,3 +496,180 @@ def test_a_segment_counts_as_moving_only_if_a_willing_node_would_add_a_rack(benc
     change_nodes(bench, changes)
 
     assert run_to_end(survey(bench.image, config_of(bench))).moving_bytes == moving_bytes
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "held_gb", "arriving_gb", "size_gb", "has_room"),
+    [
+        (5.1 * GB, 90, 0, 0, True),
+        (6 * GB, 90, 1.1, 0, False),
+        (FULL_BYTES, 1, 0, 0, True),
+        (FULL_BYTES - 1, 1, 0, 0, False),
+        (FULL_BYTES + 9 * GB, 1, 1, 3, True),
+        (FULL_BYTES + 9 * GB - 1, 1, 1, 3, False),
+    ],
+)
+def test_a_disk_keeps_a_reserve_even_if_other_programs_have_filled_it(
+    free_bytes, held_gb, arriving_gb, size_gb, has_room
+):
+    report = Disk(DiskSpace(free_bytes, 100 * GB), held_gb * GB, arriving_bytes=arriving_gb * GB)
+    assert report.has_room(size_gb * GB) == has_room
+
+
+@pytest.mark.parametrize(
+    ("nodes", "holders", "key", "sizes", "under_way"),
+    [
+        ((1, 2), (1,), "k", (1, 100), []),
+        ((1, 2), (2,), "k", (1, 100), [([1], [2], 100)]),
+        ((1, 2), (1,), "", (101, 0), [([2], [], 100)]),
+        ((1, 2), (1, 3), "k", (101, 0), [([2], [3], 100)]),
+        ((1,), (1,), "k", (101, 0), []),
+    ],
+)
+def test_a_segment_that_the_followers_have_left_to_the_store_is_copied_only_for_a_leader(
+    bench, nodes, holders, key, sizes, under_way
+):
+    partition = create(bench.build(), "c", *nodes, sealed=[(nodes, 100)], **COMPACTED)
+    partition.sealed[-1] = replace(partition.sealed[-1], holders=holders, stored_key=key)
+    partition.segments_changed()
+
+    (assignment,) = pools_of(bench, disks())
+    assert (assignment.size_bytes, assignment.leader_bytes) == sizes
+    assert list(bytes_under_way(partition, {1, 2, 3})) == under_way
+
+
+@pytest.mark.parametrize(
+    ("changes", "waits"),
+    [({}, True), ({"stored_key": "k"}, False), ({"size_bytes": 0}, False), ({"holders": (4,)}, False)],
+)
+def test_a_replacement_node_waits_only_for_segments_that_repair_can_and_must_copy(bench, changes, waits):
+    partition = create(bench.build(4), "r", 1, 2, sealed=[((1, 2), 100)])
+    partition.sealed[-1] = replace(partition.sealed[-1], **{"holders": (1, 4)} | changes)
+    partition.segments_changed()
+    bench.kill(4)
+
+    assert run_to_end(plan_inheritance(bench.image, pools_of(bench, disks()), disks(), 3)) == (None if waits else [])
+
+
+def test_an_heir_needs_room_for_the_open_segment_too_but_not_for_what_it_holds(bench):
+    create(bench.build(), "c", 1, 2, sealed=[((1, 2), 100), ((1, 2, 3), 20)], **COMPACTED).assigned = (1, 2)
+    reports = disks(1, 1, 1)
+    holdings = holdings_of(bench, reports)
+    reports.open_bytes[topic_id(1), 0] = 7
+
+    assert holdings.hand_over(bench.image, (topic_id(1), 0), 1).assigned == [2, 3]
+    assert reports.by_node[3].arriving_bytes == 107
+
+
+class Controller:
+    """Its balancer has seen the nodes once, so the next check plans moves. None of them is made."""
+
+    def __init__(self, bench):
+        self.bench, self.balance = bench, Balance()
+        assert self.check() == Plan()
+
+    def check(self, *used, **options):
+        reports = disks(*used or [1] * len(self.bench.image.nodes))
+        return run_to_end(self.balance.plan(self.bench.image, self.bench.parts.settings, reports, **options))
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "under_way", "moves"),
+    [
+        (GB // 2, 0, 2),
+        (GB // 2 + 1, 0, 1),
+        (2 * GB, balance.NEARLY_DONE_BYTES, 1),
+        (2 * GB, balance.NEARLY_DONE_BYTES + 1, 0),
+        (SMALL_BYTES, 2 * GB, 2),
+        (SMALL_BYTES + 1, 2 * GB, 0),
+    ],
+)
+def test_large_partitions_move_a_gigabyte_at_a_time_and_small_ones_at_once(bench, size_bytes, under_way, moves):
+    bench.build(2)
+    for name in "abcd":
+        create(bench, name, 1, sealed=[((1,), size_bytes - 1)], **COMPACTED)
+    create(bench, "by hand", 1, sealed=[((2,), under_way)], is_automatic=False, **COMPACTED)
+
+    plan = Controller(bench).check()
+
+    assert (len(plan.moves), plan.later_moves, plan.later_bytes) == (moves, 2 - moves, (2 - moves) * size_bytes)
+
+
+@pytest.mark.parametrize(("at_once", "checks"), [(100, 3), (1, 5)])
+def test_rotating_partitions_that_do_not_move_are_given_up_until_a_disk_gains_room(bench, monkeypatch, at_once, checks):
+    monkeypatch.setattr(balance, "MOVES_AT_ONCE", at_once)
+    create(bench.build(2), "r", 1, partitions=4)
+    controller = Controller(bench)
+    expected = [min(at_once, 2)] * checks + [0] * (7 - checks)
+    assert [len(controller.check(1, 72).moves) for _ in range(7)] == expected
+
+    assert [len(controller.check(1, 60).moves) for _ in range(7)] == expected
+
+    controller.balance.keep_leader(topic_id(1), 0)
+    bench.create("changes the image", 2, **PINNED)
+    assert controller.balance.has_kept_leaders
+    assert controller.check(1, 60).moves == [Move(topic_id(1), 1, 2, (2,))]
+
+
+def test_leaders_return_unless_their_node_has_refused_or_clients_may_not_know_it(bench, monkeypatch):
+    bench.build(2)
+    for name, configs in {"r": {}, "pinned": PINNED, OFFSETS_TOPIC: COMPACTED}.items():
+        create(bench, name, 1, 2, is_automatic=False, **configs)
+        bench.roll(name, 2, 1)
+    controller = Controller(bench)
+    pinned, offsets = (Move(topic_id(number), 0, 1) for number in (2, 3))
+
+    controller.balance.delay_returns(frozenset({1}))
+    assert (controller.check().moves, controller.balance.has_delayed_returns) == ([pinned], True)
+
+    controller.balance.record_refusal(1)
+    assert (controller.check().moves, controller.balance.has_delayed_returns) == ([], False)
+
+    controller.balance.start_over()
+    controller.balance.delay_returns(frozenset())
+    assert controller.check().moves == [pinned, offsets]
+
+    monkeypatch.setattr(balance, "MOVES_AT_ONCE", 1)
+    assert controller.check().moves == [pinned]
+
+
+@pytest.mark.parametrize("obstacle", [None, "refusal", "newcomer", "dead node", "rotating leader", "compacted leader"])
+def test_balancing_is_done_only_if_no_node_and_no_lasting_leader_was_left_out(bench, obstacle):
+    create(bench.build(2), "r", 1)
+    create(bench, "c", 1, **COMPACTED)
+    if obstacle == "dead node":
+        bench.kill(2)
+    controller = Controller(bench)
+    controller.check()
+
+    controller.balance.start_over()
+    match obstacle:
+        case "refusal":
+            controller.balance.record_refusal(2)
+        case "newcomer":
+            controller.balance.hold_back(frozenset({2}))
+        case "rotating leader" | "compacted leader":
+            controller.balance.keep_leader(bench.image.topic(obstacle[0]).id, 0)
+
+    since_index = bench.image.pending_balance.since_index
+    assert controller.check() == Plan(done_since_index=since_index * (obstacle in (None, "rotating leader")))
+
+
+def test_a_disk_is_relieved_only_once_earlier_moves_have_come_to_rest(bench):
+    create(bench.build(2), "r", 1, sealed=[((1,), 2 * GB)])
+    moving = create(bench, "by hand", 1, sealed=[((2,), 100)], is_automatic=False, **COMPACTED)
+    controller = Controller(bench)
+    assert controller.check(85, 1, may_relieve=False).replica_moves == []
+
+    moving.move_log_start(1000)
+    plans = [controller.check(85, 1) for _ in range(2)]
+    assert [(plan.has_data_moved, len(plan.replica_moves)) for plan in plans] == [(True, 0), (False, 1)]
+
+
+def test_a_disk_does_not_get_back_the_partitions_that_it_has_given_up(bench):
+    bench.build(2)
+    for name in "ab":
+        create(bench, name, 1, sealed=[((1,), 3 * GB)], **COMPACTED)
+    create(bench, "r", 2, partitions=4)
+
+    assert {move.next_leader for move in Controller(bench).check(85, 1).moves} == {2}

@@ -1,4 +1,4 @@
-"""Which transactional ids a coordinator forgets, when its memory is full or they have been idle for long."""
+"""What a coordinator remembers of its transactional ids, and which it forgets when they are idle or too many."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from walrusmq.broker.transactions import coordinator as coordinators
 from walrusmq.broker.transactions.coordinator import MAX_ID_LENGTH, Client
 from walrusmq.broker.transactions.transaction import NOBODY
 from walrusmq.protocol.errors import InvalidRequest, InvalidTransactionTimeout, TransactionalIdNotFound
+from walrusmq.protocol.records.markers import NO_NUMBER
+from walrusmq.runtime.timing.clocks import SystemClock
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
 pytestmark = pytest.mark.medium
@@ -81,3 +83,39 @@ async def test_an_operator_can_fence_and_delete_an_id_of_any_allowed_length_and_
             await coordinator.initialize("", NOBODY, 0, CLIENT)
         with pytest.raises(InvalidTransactionTimeout, match="1 to 70000 ms, not 0"):
             await coordinator.initialize("x", NOBODY, 0, CLIENT)
+
+
+@pytest.mark.parametrize(("jump_ms", "left"), [(0, ["01"]), (86_400_000, ["01"]), (-86_400_000, ["00", "01"])])
+async def test_ids_expire_by_the_earlier_of_two_clocks(virtual_time, tmp_path, jump_ms, left):
+    class JumpingClock(SystemClock):
+        ahead_ms = 0
+
+        def now_ms(self):
+            return super().now_ms() + self.ahead_ms
+
+    async with coordinator_with_ids(
+        tmp_path, 2, clock=JumpingClock(), transactional_id_expiration_ms=750
+    ) as coordinator:
+        JumpingClock.ahead_ms = jump_ms
+        await coordinator.expire_ids()
+        assert ids_in(coordinator) == left
+
+
+async def test_only_an_ongoing_transaction_is_timed_out_and_only_a_commit_is_remembered(virtual_time, tmp_path):
+    async with coordinator_with_ids(tmp_path, 2) as coordinator:
+        committing, aborted = (coordinator.describe(name).identity for name in ("00", "01"))
+        for name, producer in (("00", committing), ("01", aborted)):
+            await coordinator.add(name, producer, {"deleted": [0]}, CLIENT)
+        opened = dict(run_to_end(coordinator.open_transactions()))
+        assert opened == {name: coordinator.describe(name) for name in ("00", "01")}
+
+        await coordinator.end_with_new_epoch("00", committing, CLIENT, is_commit=True)
+        await asyncio.sleep(0.1)
+        committed = coordinator.describe("00")
+        for name in opened:
+            await coordinator.time_out(name)
+        await asyncio.sleep(0.1)
+
+        assert (coordinator.describe("00"), run_to_end(coordinator.open_transactions())) == (committed, [])
+        writers = committing, committed.identity, aborted
+        assert list(map(coordinator.number_of_commit, writers)) == [opened["00"].number, NO_NUMBER, NO_NUMBER]

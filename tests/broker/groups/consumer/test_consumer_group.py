@@ -12,8 +12,10 @@ from support.coordinators.consumer_world import (
     settle,
 )
 
+from walrusmq.broker.coordination.effects import Pause
 from walrusmq.broker.groups.assigned import assigned_group
 from walrusmq.broker.groups.assigned.subscriptions import Viewer
+from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.groups.consumer.consumer_requests import Client
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory
 from walrusmq.broker.re2.patterns import Pattern
@@ -300,3 +302,63 @@ def test_classic_members_with_different_epochs_keep_their_partitions_when_the_gr
         assert slow.owned & had
     assert world.group.group_type == "classic"
     assert len(quick.owned | slow.owned) == 6
+
+
+def test_a_pause_of_the_node_extends_the_time_to_give_up_partitions():
+    world = World(4)
+    slow = Consumer(world, TOPIC)
+    settle(world)
+    Consumer(world, TOPIC).beat()
+    slow.beat()
+
+    world.now_ms += 100_000
+    world.shard.postpone(GROUP, Pause(100_000, world.now_ms))
+    for waits_ms, stays in ((0, True), (REBALANCE_MS - 1, True), (1, False)):
+        world.wait(waits_ms)
+        world.finish()
+        assert (slow.member_id in world.group.members) == stays
+
+
+def test_only_changes_that_are_stored_are_reported_each_with_its_cause():
+    changes = []
+    world = World(4, limits=GroupLimits(report=changes.append))
+    first = Consumer(world, [*TOPIC, "topic-2"])
+    settle(world)
+
+    refused = Consumer(world, TOPIC)
+    refused.step()
+    world.finish(FULL)
+    world.create(2, 1)
+    first.beat()
+    first.beat(subscribed_topic_names=TOPIC)
+    world.wait(SESSION_MS)
+    world.finish()
+
+    causes = [Cause.JOINED, Cause.NEW_TOPICS, Cause.NEW_SUBSCRIPTION]
+    assert [(change.cause, change.members) for change in changes[:3]] == [(cause, 1) for cause in causes]
+    assert [(change.cause, change.member.member_id) for change in changes[3:]] == [
+        (Cause.SESSION_EXPIRED, first.member_id)
+    ]
+
+
+def test_a_removal_that_cannot_be_stored_is_tried_again_a_second_later():
+    world, *_ = pair()
+    world.wait(SESSION_MS)
+    world.finish(FULL)
+
+    for waits_ms, members in ((assigned_group.RETRY_MS - 1, 2), (1, 0)):
+        world.wait(waits_ms)
+        world.finish()
+        assert len(world.group.members) == members
+
+
+def test_a_full_node_takes_a_members_change_only_if_it_needs_neither_memory_nor_a_new_target():
+    memory = GroupsMemory(1 << 20)
+    world = World(4, limits=GroupLimits(memory=memory))
+    client = Consumer(world, TOPIC, rack_id="aa")
+    settle(world)
+    memory.reserve(HOST, 1 << 20)
+
+    changes = [{"rack_id": "bb"}, {"rack_id": "ccc"}, {"subscribed_topic_names": ["topic-2"]}]
+    codes = [client.beat(**change).error_code for change in changes]
+    assert codes == [ErrorCode.NONE, ErrorCode.GROUP_MAX_SIZE_REACHED, ErrorCode.GROUP_MAX_SIZE_REACHED]
