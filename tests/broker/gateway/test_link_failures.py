@@ -340,3 +340,16 @@ async def test_a_long_response_counts_for_its_own_request_and_not_for_the_next(g
     await asyncio.gather(echo(context, bytes(100_000)), echo(other))
 
     assert (context.account.held_bytes // 1000, other.account.held_bytes) == (100, 0)
+
+
+@with_scripted_nodes
+async def test_a_plain_callback_gets_a_long_response_without_reserving_memory(gateway, context):
+    request, frames = SyncGroupRequest(assignments=[SyncGroupRequestAssignment(assignment=bytes(100_000))]), []
+    api_key = request.SCHEMA.api_key
+
+    context.links.to(2).send(
+        [link.header(api_key, 5, None), link.format_of(api_key, 5).request.encode(request)], frames.append
+    )
+    await asyncio.sleep(1)
+
+    assert ([len(frame) // 1000 for frame in frames], gateway.forwarder.response_memory.used_bytes) == ([100], 0)
