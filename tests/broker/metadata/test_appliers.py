@@ -7,6 +7,7 @@ from support.metadata.image_commands import Applied, create, register, topic_id
 
 from walrusmq.broker.metadata import appliers, commands
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, Loss, NamedValue, ResourceType, SetConfigs, SetFeatureLevel
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.refusals import NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, StoreLineage
 from walrusmq.protocol.errors import InvalidRequest, OffsetOutOfRange, PolicyViolation
@@ -130,6 +131,7 @@ def test_floors_never_sink_and_reach_the_partitions_that_are_added_later():
     new = topic.partitions[1]
     assert (new.open.first_offset, new.open.leader_epoch, new.log_start_offset) == (52, 51, 0)
     assert (new.copies, new.open.is_synced, new.is_automatic) == (2, True, True)
+    assert ClusterImage.restore(applied.image.snapshot()).topics == applied.image.topics
 
 
 def test_the_claim_of_the_store_changes_only_as_its_commands_expect():

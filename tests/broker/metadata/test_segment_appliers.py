@@ -251,6 +251,7 @@ async def test_a_failover_is_unwitnessed_if_all_who_confirm_it_have_restarted(ch
     ("values", "error", "why"),
     [
         ({"members": []}, InvalidReplicaAssignment, "the holders must be"),
+        ({"next_members": [1], "confirmed_by": []}, InvalidRequest, "haven't confirmed"),
         ({"next_leader": 2}, InvalidReplicaAssignment, "must be the first"),
         ({"next_assigned": [1, 9]}, InvalidReplicaAssignment, "the assigned nodes contain"),
         ({"next_leader_epoch": -2}, InvalidRequest, "isn't a valid leader epoch"),
@@ -273,6 +274,7 @@ async def test_a_named_epoch_counts_only_upwards_and_a_named_offset_leaves_a_gap
     ("next_members", "next_assigned", "assigned"),
     [
         ([1, 2], None, (1, 2, 3)),
+        ([1, 3, 2], None, (1, 2, 3)),
         ([1, 4], None, (1, 4)),
         ([1, 4], [], (1, 2, 3)),
         ([1, 4, 2, 3], [], (1, 2, 3, 4)),
