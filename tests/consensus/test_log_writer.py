@@ -187,3 +187,15 @@ async def test_upkeep_stores_the_history_first_and_grows_the_reserve_only_for_a_
     await upkeep(0)
     with pytest.raises(ZeroDivisionError):
         await upkeep(0)
+
+
+async def test_entries_that_replace_others_are_found_after_a_power_loss(writing):
+    for payload in b"kept", b"replaced":
+        await writing.write(payload * 30)
+
+    del writing.entries[1:]
+    assert (await writing.write(b"new")).error is None
+
+    crashed = writing.disk.clone()
+    crashed.crash()
+    assert GroupStorage(FOLDER, crashed).open().entries == writing.entries

@@ -4,8 +4,10 @@ import logging
 import os
 import shutil
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
+from support.nodes.sealed_replicas import flip
 from support.segments.segment_stores import (
     NOW_MS,
     TOPIC_ID,
@@ -224,3 +226,18 @@ async def test_an_open_log_that_no_other_file_proves_is_expected_at_the_next_sta
     a_partition(store, restarted.image)
 
     assert b"/0000000002.log 1\n" in read_whole(store.files, f"{store.folder}/{EXPECTED_FILE}")
+
+
+async def test_damage_in_the_middle_of_a_scanned_log_ends_its_segment(tmp_path, disk):
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    await acknowledged(partition, append(partition, "damaged").end_offset)
+    position = partition.log.position
+    await acknowledged(partition, append(partition, "intact").end_offset)
+    store.release(*KEY)
+
+    flip(Path(partition.log.file.path), position - 2)
+    recovery = a_partition(store).recovery
+    await store.stop()
+
+    assert (recovery.corrupt_bytes, recovery.needs_rollover) == (position, True)

@@ -36,6 +36,7 @@ from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.system import system
 from walrusmq.segments import folders
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -457,3 +458,32 @@ async def test_a_stop_without_time_leaves_a_deleted_topics_folder_to_the_next_st
     await store.stop()
 
     assert os.listdir(tmp_path / "topics") == [f"{TOPIC_ID.hex()}-0"]
+
+
+async def test_a_stop_does_not_wait_for_the_delay_of_a_removal(tmp_path) -> None:
+    threads = set(threading.enumerate())
+    store, image = a_store(tmp_path), Image()
+    partition = a_partition(store, image)
+    append(partition, "x")
+    sealed = await roll(partition, image)
+    move_log_start(partition, 1)
+
+    await store.stop()
+
+    assert not store.files.exists(partition.log.folder.log_of(sealed))
+    assert set(threading.enumerate()) <= threads
+
+
+async def test_pending_syncs_keep_only_a_limited_number_of_files_open(tmp_path, disk, monkeypatch) -> None:
+    monkeypatch.setattr("walrusmq.segments.sync.commit.MAX_PINNED", 2)
+    store = a_store(tmp_path, disk, max_open_files=4)
+    partitions = [a_partition(store, index=index) for index in range(6)]
+
+    with disk.held("fdatasync"):
+        for partition in partitions:
+            append(partition, "x")
+        await until(lambda: disk.held_calls)
+        assert (len(store.resources.handles), store.resources.handles.pinned) == (4, 2)
+
+    assert [await acknowledged(partition, 1) for partition in partitions] == [None] * 6
+    await store.stop()

@@ -165,3 +165,31 @@ async def test_a_peers_new_stream_puts_the_older_connections_to_it_in_doubt(unan
 
     await asyncio.sleep(0.7)
     assert (connection.is_closing, connection.loss == "silent") == (is_tested, is_tested)
+
+
+async def test_a_response_that_is_still_arriving_counts_as_progress(virtual_time, unanswered) -> None:
+    def arrive(data: bytes) -> None:
+        connection.get_buffer(-1)[: len(data)] = data
+        connection.buffer_updated(len(data))
+
+    _, connection = unanswered
+    arrive((1000).to_bytes(4))
+    await asyncio.sleep(0.1)
+    advanced_s = connection.advanced_s()
+
+    await asyncio.sleep(0.1)
+    assert connection.advanced_s() == advanced_s
+
+    arrive(b"\0")
+    await asyncio.sleep(0.1)
+    assert connection.advanced_s() - advanced_s == pytest.approx(0.2, abs=0.02)
+
+
+async def test_a_replaced_control_connection_puts_the_stream_in_doubt(unanswered) -> None:
+    node, connection = unanswered
+    await asyncio.sleep(0.05)
+
+    node.transport._connection(2, Purpose.CONTROL).abort()
+    await asyncio.sleep(1.6)
+
+    assert (connection.is_closing, connection.loss) == (True, "silent")

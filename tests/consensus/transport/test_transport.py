@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import socket
 from typing import Any
 
 import pytest
@@ -22,7 +23,10 @@ from walrusmq.consensus.transport.errors import (
     ResponseTimedOut,
     TransportError,
 )
+from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES
 from walrusmq.consensus.transport.limits import TransportLimits
+from walrusmq.consensus.transport.raft_messages import to_wire
+from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
@@ -307,3 +311,26 @@ async def test_both_ends_count_the_same_bytes(virtual_time) -> None:
 
     await stop_all(nodes)
     assert one.connections_dialed == one.connections_accepted == 0
+
+
+async def test_a_message_that_fills_a_frame_exactly_arrives() -> None:
+    request = to_wire([piece(1, 2, 1000)])
+    frame_bytes = REQUEST_HEADER_BYTES + len(codec(type(request), 0).encode(request))
+    nodes = one, other = await cluster(2, limits=TransportLimits(batches_frame_bytes=frame_bytes))
+
+    for size_bytes in 1001, 1000:
+        one.transport.send(2, piece(1, 2, size_bytes))
+    await until(lambda: other.messages)
+
+    assert other.messages == [(1, piece(1, 2, 1000))]
+    await stop_all(nodes)
+
+
+async def test_a_transport_takes_over_a_socket_that_already_listens() -> None:
+    listening = socket.create_server(("127.0.0.1", 0))
+    transport = Node(1).transport
+
+    assert tuple(await transport.start(listening)) == listening.getsockname()
+
+    await transport.stop()
+    assert listening.fileno() == -1

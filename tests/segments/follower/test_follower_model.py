@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pytest
 from support.seeds import seeds
 from support.segments.followers import KEY, SEGMENT, Follower, take
+from support.segments.journaled import WorstLuck
 from support.segments.segment_stores import NOW_MS, a_partition, a_store, append
 from support.segments.transactional_log import abort, end, write
 from support.waiting import until
@@ -543,3 +544,46 @@ async def test_a_stop_cancels_the_checks_of_replicas(virtual_time, node):
     await asyncio.sleep(1)
 
     assert node.named == []
+
+
+async def test_a_stop_syncs_a_replica_that_never_syncs_by_itself(tmp_path):
+    node = Follower(tmp_path, segment=replace(SEGMENT, is_synced=False))
+    node.disk.chance = WorstLuck()
+    replica = node.follow()
+    await take(replica, BATCH)
+
+    await node.store.stop()
+    node.disk.power_on()
+
+    assert (replica.log.synced_offset, node.path.read_bytes()) == (1, BATCH)
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+async def test_a_member_needs_no_recovery_for_a_segment_that_it_was_offered(node, is_member):
+    await node.store.accept_offer("t", *KEY, SEGMENT.id, 0, producers(7))
+    if not is_member:
+        node.segment = replace(SEGMENT, members=(1, 3))
+
+    replica = await node.recovered()
+
+    assert (replica.is_stopped, replica.log.position, len(replica.producers)) == (not is_member, 0, 1)
+
+
+async def test_an_offer_without_producers_leaves_the_file_to_the_first_batch(node):
+    await node.store.accept_offer("t", *KEY, SEGMENT.id, 0, encode_snapshot([]))
+
+    assert await take(node.follow(), BATCH) is None
+    assert node.path.read_bytes() == BATCH
+
+
+async def test_a_replica_is_not_retried_while_a_write_is_under_way(node):
+    replica = node.follow()
+    replica.append(0, BATCH)
+    replica.append(0, BATCH)
+
+    replica.retry()
+    assert replica.failure is not None
+
+    await replica.wait_for_writes()
+    replica.retry()
+    assert (replica.failure, replica.received_position) == (None, 0)

@@ -130,3 +130,21 @@ def test_only_a_log_that_has_shrunk_since_a_clean_stop_gets_its_former_end_as_a_
     keep_end_of_short_log(disk, log.folder, RecoveryPoint(2, 10, 12, 6, 0, 0, b""))
 
     assert read_floor(disk, log.folder, 2) == floor
+
+
+def test_a_thread_hands_over_the_new_file_or_its_error_which_fails_one_write(disk):
+    log = a_log(disk)
+    assert log.lacks_file
+
+    log.file_error = OSError("no folder")
+    assert not log.lacks_file
+    with pytest.raises(OSError, match="no folder"):
+        add(log, b"abc")
+    assert log.lacks_file
+
+    folders, fd = log.make_file()
+    log.adopt_file(folders, fd)
+    assert not log.lacks_file
+
+    add(log, b"abc")
+    assert (list(disk.open_files), log.folders_to_sync, log.unsynced_unused) == ([fd], folders, 0)

@@ -283,6 +283,7 @@ def test_a_failed_sync_is_remembered_even_if_the_disk_refuses_the_mark() -> None
     folder.mark_unsynced(2)
     heal(disk)
     assert [folder.is_unsynced(each) for each in (1, 2, 3)] == [True, True, False]
+    assert [a_folder(disk).is_unsynced(each) for each in (1, 2)] == [True, False], "after a restart"
 
     for each in 1, 2:
         folder.unmark_unsynced(each)

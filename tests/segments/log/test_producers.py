@@ -370,3 +370,17 @@ def test_half_of_all_sequence_numbers_come_after_any_one() -> None:
     for other in 0, 5, MAX_SEQUENCE:
         found = [comes_after((other + distance) & MAX_SEQUENCE, other) for distance in (-1, 0, 1, half, half + 1)]
         assert found == [False, False, True, True, False]
+
+
+def test_after_a_restore_a_producer_may_skip_sequence_numbers_once_but_never_go_back() -> None:
+    producers = Producers()
+    producers.record(7, 0, ProducerBatch(5, 5, 8, 9, 0), 0)
+    producers.restored_offset = 10
+
+    assert producers.check(7, 0, 20, 20, 0) is producers.check(7, 1, 20, 20, 0) is None
+    with pytest.raises(OutOfOrderSequenceNumber):
+        producers.check(7, 0, 4, 4, 0)
+
+    producers.record(7, 0, ProducerBatch(20, 20, 9, 10, 0), 0)
+    with pytest.raises(OutOfOrderSequenceNumber):
+        producers.check(7, 0, 30, 30, 0)

@@ -1,7 +1,13 @@
 """The small tables that reads keep, and the limits on the region that a read may have."""
 
+import asyncio
+from pathlib import Path
+
+import pytest
+from support.nodes.sealed_replicas import flip
 from support.segments.segment_stores import a_partition, a_store, append, read_bytes
 
+from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log import verification
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -85,3 +91,49 @@ async def test_each_response_has_a_new_budget_for_verifying_even_if_it_begins_wi
 
     assert read_bytes(partition, 1)
     assert read_bytes(partition, 0, minimum_one=False)
+
+
+async def test_a_read_ends_with_the_batch_that_uses_up_the_budget(store, monkeypatch):
+    partition = a_partition(store, config=NEVER)
+    for _ in range(6):
+        append(partition, bytes(5000))
+    batch_bytes = partition.log.position // 6
+    monkeypatch.setattr(verification, "BUDGET_BYTES", 3 * batch_bytes)
+    monkeypatch.setattr(verification, "BATCH_COST_BYTES", batch_bytes)
+    monkeypatch.setattr(verification, "_verify_quickly", lambda *_: ())
+
+    assert [len(read_bytes(partition, offset)) for offset in (0, 1, 5)] == [2 * batch_bytes] * 2 + [batch_bytes]
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+async def test_the_verdict_on_a_large_batch_waits_for_its_consumer_and_expires_soon_after(
+    virtual_time, store, monkeypatch, is_used
+):
+    monkeypatch.setattr(verification, "BUDGET_BYTES", 100)
+    partition = a_partition(store, config=NEVER)
+    append(partition, bytes(1000))
+    assert not read_bytes(partition, 0)
+
+    await asyncio.sleep(verification.KEEP_FOR_CONSUMER_S - 1)
+    if is_used:
+        assert read_bytes(partition, 0)
+        await asyncio.sleep(verification.KEEP_VERDICT_S - 1)
+        assert read_bytes(partition, 0)
+
+    await asyncio.sleep(2)
+    assert not read_bytes(partition, 0), "it is verified again"
+    await asyncio.sleep(1)
+    assert not store.resources.handles.pinned
+
+
+async def test_a_first_batch_whose_length_leads_past_the_log_is_an_error_even_if_it_is_fresh(store):
+    partition = a_partition(store, config=NEVER)
+    append(partition, "old")
+    read_bytes(partition, 0)
+    position = partition.log.position
+    append(partition, "fresh")
+
+    flip(Path(partition.log.file.path), position + 10, bit=0)  # in the batch's length
+
+    with pytest.raises(KafkaStorageError, match="would end at"):
+        read_bytes(partition, 1, max_bytes=1)
