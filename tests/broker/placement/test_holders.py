@@ -11,6 +11,7 @@ from support.seeds import seeds
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.holders import Shortage, in_sync_nodes, shortage
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
+from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.placement.layout import DRAWS
 from walrusmq.segments.log_config import Compaction, LogConfig
@@ -183,3 +184,10 @@ def test_a_missing_rack_gets_its_replica_on_the_emptiest_able_node_once_the_clus
     image, partition, segment = world((1, 2, 3), racks="aaabb")
     image.feature_level = FEATURE_LEVEL
     assert wanted_holders(image, partition, segment, LogConfig(), **options) == wanted
+
+
+@pytest.mark.parametrize(("nodes", "wanted"), [(4, [1, 2, 4]), (3, [1, 2, 3])])
+def test_a_draining_node_gets_a_replica_only_if_no_other_can(nodes, wanted):
+    image, partition, segment = world((1, 2), nodes=nodes)
+    image.node_configs["3"] = {DRAINING: "true"}
+    assert wanted_holders(image, partition, segment, LogConfig()) == wanted

@@ -130,7 +130,12 @@ def test_the_leaders_alone_can_make_a_pool_uneven(before, is_uneven):
 
 @pytest.mark.parametrize(
     ("leaders", "fixed", "after"),
-    [([1, 1, 1, NO_NODE, 9], {}, [2, 3, 1, NO_NODE, 9]), ([1, 1], {1: 5}, [2, 3]), ([2, 2], {1: 1}, [3, 2])],
+    [
+        ([1, 1, 1, NO_NODE, 9], {}, [2, 3, 1, NO_NODE, 9]),
+        ([1, 1], {1: 5}, [2, 3]),
+        ([2, 2], {1: 1}, [3, 2]),
+        ([1] * 4, {2: 9}, [3, 3, 1, 1]),
+    ],
 )
 def test_leaders_are_evened_out_around_those_that_cannot_move(leaders, fixed, after):
     leaders = list(leaders)

@@ -6,14 +6,21 @@ from dataclasses import replace
 import pytest
 from support.metadata.image_commands import topic_id
 
-from walrusmq.broker.metadata.commands import MarkLeaving, NewPartition
+from walrusmq.broker.metadata.commands import MarkBalanced, MarkLeaving, NewPartition
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.placement import balance, relief
 from walrusmq.broker.placement.balance import Balance, Move, Plan
 from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.broker.placement.holdings import Holdings, fixed_partitions
 from walrusmq.broker.placement.layout import layout_of
-from walrusmq.broker.placement.members import Change, new_assignment, wanted_change, wanted_members, with_replicas
+from walrusmq.broker.placement.members import (
+    Change,
+    members_without_move,
+    new_assignment,
+    wanted_change,
+    wanted_members,
+    with_replicas,
+)
 from walrusmq.broker.placement.new_partitions import (
     checked_nodes,
     checked_replicas,
@@ -427,13 +434,14 @@ def test_requested_replicas_and_nodes_are_checked_and_only_live_ones_write_first
     [
         ({(1,): 14, (2,): 10, (3,): 6}, []),
         ({(1,): 15, (2,): 8, (3,): 7}, [("ordinary", True, {1: 15, 2: 8, 3: 7})]),
+        ({(1, 2): 5, (1, 3): 5, (2, 3): 10, (3, 1): 5, (3, 2): 5}, []),
         ({(1, 2): 10, (2, 1): 10, (3, 1): 10}, [("ordinary", False, {1: 30, 2: 20, 3: 10})]),
     ],
 )
 def test_far_off_is_more_than_two_fifths_of_a_share_of_leaders_or_replicas(bench, assignments, uneven):
     bench.build()
     for nodes, count in assignments.items():
-        create(bench, f"t{nodes[0]}", *nodes, partitions=count)
+        create(bench, f"t{nodes}", *nodes, partitions=count)
     assert run_to_end(survey(bench.image, config_of(bench))).uneven == uneven
 
 
@@ -463,6 +471,7 @@ def test_a_survey_finds_crowded_topics_stand_ins_and_what_is_to_move(bench):
         ("t", {}, 5, "2draining", None, False),
         ("t", COMPACTED, 5, "", "compacted", False),
         ("t", COMPACTED | {"is_automatic": False}, 5, "", None, True),
+        ("t", COMPACTED | {"is_automatic": False}, 3, "", None, False),
         ("t", PINNED, 5, "", None, False),
         (OFFSETS_TOPIC, COMPACTED, 5, "", "internal", False),
     ],
@@ -568,8 +577,9 @@ class Controller:
         self.bench, self.balance = bench, Balance()
         assert self.check() == Plan()
 
-    def check(self, *used, **options):
+    def check(self, *used, shared=None, **options):
         reports = disks(*used or [1] * len(self.bench.image.nodes))
+        reports.shared = shared
         return run_to_end(self.balance.plan(self.bench.image, self.bench.parts.settings, reports, **options))
 
 
@@ -673,3 +683,60 @@ def test_a_disk_does_not_get_back_the_partitions_that_it_has_given_up(bench):
     create(bench, "r", 2, partitions=4)
 
     assert {move.next_leader for move in Controller(bench).check(85, 1).moves} == {2}
+
+
+def test_a_cluster_in_which_nothing_has_changed_is_not_looked_through_again(bench):
+    create(bench.build(2), "r", 1)
+    controller = Controller(bench)
+    bench.apply(MarkBalanced(since_index=controller.check().done_since_index))
+    assert controller.check() == Plan()
+
+    assert list(controller.balance.plan(bench.image, bench.parts.settings, disks(1, 1))) == []
+
+
+def test_a_leader_is_kept_for_as_long_as_a_share_group_reads_its_partition(bench):
+    create(bench.build(2), "c", 1, partitions=2, **COMPACTED)
+    controller = Controller(bench)
+    shared = {(topic_id(1), 0), (topic_id(1), 1)}
+    for key in shared:
+        controller.balance.keep_leader(*key)
+
+    assert [controller.check(shared=shared).moves for _ in range(2)] == [[], []]
+    assert (len(controller.check(shared=set()).moves), controller.balance.has_kept_leaders) == (1, False)
+
+
+def test_a_new_controller_evens_out_a_small_difference_only_while_balancing_is_pending(bench):
+    create(bench.build(2), "c", 1, partitions=2, **COMPACTED)
+    controller = Controller(bench)
+    assert [(len(plan.moves), plan.done_since_index) for plan in (controller.check(), controller.check())] == [
+        (1, 0)
+    ] * 2
+
+    bench.apply(MarkBalanced(since_index=bench.image.pending_balance.since_index))
+    assert Controller(bench).check() == Plan()
+
+
+def test_balancing_lasts_until_the_heir_of_a_removed_node_has_its_share(bench, monkeypatch):
+    monkeypatch.setattr(relief, "MAX_REPLICA_MOVES", 1)
+    create(bench.build(2), "r", 1, sealed=[((1,), 100)] * 4)
+    bench.remove(2)
+    bench.register(3)
+    controller = Controller(bench)
+    assert controller.check(may_relieve=False) == Plan()
+
+    plan = controller.check()
+    assert ([(move.source, move.target) for move in plan.replica_moves], plan.done_since_index) == ([(1, 3)], 0)
+
+
+def test_a_disk_that_others_have_filled_relieves_nobody(bench):
+    reports = Disks({1: disk(90), 2: disk(75, held=1)})
+    assert reports.has_room(2, GB)
+    assert reports.taker(layout_of(bench.build(2).image), (1,), 1, GB, [2]) is None
+
+
+def test_a_stand_in_stays_while_the_assigned_node_is_down(bench):
+    partition = create(bench.build(4), "t", 1, 2)
+    bench.kill(2)
+    bench.roll("t", 1, 4, next_assigned=[])
+
+    assert members_without_move(bench.image, partition) == [1, 4]
