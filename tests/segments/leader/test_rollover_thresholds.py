@@ -13,6 +13,7 @@ from walrusmq.segments.leader import rollover_thresholds
 from walrusmq.segments.leader.partition import SegmentStopped
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
+from walrusmq.segments.segment import OpenSegment
 
 UNLIMITED = LogConfig(max_segment_entries=FOREVER, segment_bytes=FOREVER, segment_ms=FOREVER)
 
@@ -69,3 +70,17 @@ async def test_checkpoints_are_written_at_byte_intervals(tmp_path: Path, monkeyp
         has_checkpoint = store.files.exists(partition.log.folder.file(partition.log.segment.id, "checkpoint"))
         assert has_checkpoint == (config is UNLIMITED), "without syncs nothing can be trusted"
     await store.stop()
+
+
+async def test_entries_count_from_the_segments_own_first_offset(store, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (rollover_thresholds, partition_module):
+        monkeypatch.setattr(module, "MAX_ENTRIES", 5)
+    image = Image(open=OpenSegment(2, 1, 0, 100, (1,)))
+    partition = a_partition(store, image, LogConfig(max_segment_entries=2))
+
+    states = []
+    for _ in range(5):
+        append(partition, "x")
+        states.append((partition.rollover_due(NOW_MS) is not None, partition.is_open))
+
+    assert states == [(False, True), (True, True), (True, True), (True, True), (True, False)]

@@ -134,3 +134,15 @@ async def test_a_log_without_a_partition_is_finished_with_the_next_segments_prod
     assert (sealed.end_offset, "couldn't be written" in caplog.text) == (2, bool(failing_call))
     if not failing_call:
         assert parse_producers(read_whole(disk, partition.log.folder.file(2, "producers")), 2) == producers
+
+
+async def test_a_sealed_log_no_longer_depends_on_the_journal(store):
+    partition, other = (a_partition(store, index=index) for index in range(2))
+    journal, log = store.resources.commit.journal, partition.log
+    append(other, "shares the sync")
+    await append_durably(partition, "a")
+    assert journal.has(log)
+
+    await roll(partition, Image())
+
+    assert not journal.has(log)

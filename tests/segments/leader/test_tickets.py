@@ -461,3 +461,14 @@ async def test_the_transactional_id_counts_towards_the_size_of_a_waiting_batch(l
     leader.send(0)
 
     assert leader.store.appends.waiting_bytes == len(transactional(0)) + len(ORIGIN.transactional_id)
+
+
+async def test_a_batch_that_leaves_the_queue_makes_room_for_exactly_its_size(leader: Leader, monkeypatch) -> None:
+    size = len(transactional(0)) + len(ORIGIN.transactional_id)
+    monkeypatch.setattr("walrusmq.segments.leader.append_queue.MAX_WAITING_BYTES_PER_PARTITION", 3 * size)
+    first, *_ = (leader.send(sequence) for sequence in range(3))
+
+    await leader.answer(InvalidProducerEpoch("only the first batch is refused"))
+    await refusal(first)
+
+    assert [leader.send(sequence).done() for sequence in (3, 4)] == [False, True]
