@@ -47,11 +47,25 @@ def confluent_kafka() -> None:
         KafkaError.STALE_MEMBER_EPOCH, KafkaError._ASSIGNMENT_LOST, KafkaError.NOT_COORDINATOR,
         KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError._WAIT_COORD, KafkaError._TRANSPORT,
     }  # fmt: skip
+
+    def try_commit() -> bool:
+        """A cooperative member keeps its positions in a rebalance, so it must repeat a commit that was refused."""
+        try:
+            consumer.commit(asynchronous=False)
+        except KafkaException as error:
+            if error.args[0].code() in rebalanced:
+                return False
+            if error.args[0].code() != KafkaError._NO_OFFSET:  # the partition has been taken away
+                raise
+        return True
+
+    is_committed = True
     with contextlib.closing(consumer):
         while True:
             message = consumer.poll(0.1)
             if message is None or message.error():
                 assert message is None or not message.error().fatal(), message.error()
+                is_committed = is_committed or try_commit()
                 continue
             handle(message.partition(), message.offset(), message.value())
             try:
@@ -62,7 +76,7 @@ def confluent_kafka() -> None:
                     producer.send_offsets_to_transaction(after, consumer.consumer_group_metadata())
                     producer.commit_transaction()
                 elif not IS_AUTOMATIC:
-                    consumer.commit(message, asynchronous=False)
+                    is_committed = try_commit()
             except KafkaException as error:
                 if producer is not None and error.args[0].txn_requires_abort():
                     producer.abort_transaction()

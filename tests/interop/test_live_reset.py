@@ -21,6 +21,7 @@ from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.broker.handlers.steps.removed_members import PLAIN_ASSIGNORS
 from walrusmq.client import BrokerError, TopicPartition
 from walrusmq.protocol.messages.join_group import JoinGroupRequestProtocol
+from walrusmq.testing import Broker
 
 WORKER = [sys.executable, str(Path(__file__).with_name("group_worker.py"))]
 SETTINGS = {
@@ -149,6 +150,19 @@ def test_aiokafkas_transactions_are_refused_because_they_name_no_member(start_br
         begin(workers, ["aiokafka transactional"], request)
         with pytest.raises(BrokerError, match=r"client m0 commits in transactions without naming its member.* m0-"):
             workers.admin.reset_group("g", "earliest", "g", live=True)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("kind", [each for each in ALL if "manual" in each and "cooperative" in each])
+def test_a_worker_that_keeps_its_partitions_repeats_a_refused_commit(tmp_path, request, kind) -> None:
+    """The other tests rely on this, when they wait for the last offsets."""
+    with Broker() as broker, workers_of(broker.bootstrap_servers, tmp_path, "g") as workers:
+        begin(workers, [kind], request)
+
+        with broker.fail("OffsetCommit", error="REBALANCE_IN_PROGRESS", times=None) as fault:
+            workers.send(1)
+            workers.until(lambda: fault.used > PARTITIONS)
+        workers.until(workers.are_done)
 
 
 @pytest.fixture(scope="module")

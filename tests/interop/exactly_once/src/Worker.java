@@ -41,8 +41,11 @@ public class Worker {
                 producer.initTransactions();
             }
             consumer.subscribe(List.of(topic));
+            // A cooperative member keeps its positions in a rebalance, so it must repeat a commit that was refused.
+            boolean isCommitDue = false;
             while (true) {
                 var records = poll(consumer);
+                isCommitDue |= isManual && !records.isEmpty();
                 records.forEach(each -> System.out.println(each.partition() + " " + each.offset()));
                 try {
                     if (isTransactional && !records.isEmpty()) {
@@ -50,8 +53,9 @@ public class Worker {
                         records.forEach(each -> producer.send(new ProducerRecord<>(topic + "-out", each.value())));
                         producer.sendOffsetsToTransaction(records.nextOffsets(), consumer.groupMetadata());
                         producer.commitTransaction();
-                    } else if (isManual && !records.isEmpty()) {
+                    } else if (isCommitDue) {
                         consumer.commitSync();
+                        isCommitDue = false;
                     }
                 } catch (CommitFailedException | RebalanceInProgressException error) {
                     if (isTransactional) {
