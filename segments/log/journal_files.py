@@ -5,10 +5,11 @@ concern one log. Two files take turns, and are overwritten from the start, becau
 grow. One pass over a file is a *cycle*. Its frames all carry the same random salt, so that neither an older frame
 nor a record's value can be mistaken for the next frame.
 
-Two facts distinguish corruption from an interrupted write:
+Three facts distinguish corruption from an interrupted write:
 
 - A frame is written only after the previous frame is synced. So a bad frame before an intact frame is corruption.
 - A file grows in steps of `GROWTH_BYTES`. So a file that ends inside a step that was already synced was truncated.
+- A file that has had a frame keeps its first entry's header, even if it is cleared. Only corruption removes that.
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ pack_log_id = _LOG_ID.pack
 """Names a log by topic id, partition and segment id. A compacted log is never in the journal."""
 pack_entry = _ENTRY.pack
 ENTRY_BYTES = _ENTRY.size
+SHRUNK_BYTES = _FRAME.size + ENTRY_BYTES
 
 
 class JournalFile:
@@ -83,6 +85,8 @@ class JournalFile:
         """Whether `load` found the file intact, torn or corrupt."""
         self.synced_bytes = 0
         """The size that the file must once have had, judging by the frames that `load` found."""
+        self.has_valid_start = False
+        """Whether `load` found the start of a frame, which may be torn or cleared."""
 
     def begin(self, number: int) -> None:
         """Begin a new cycle of a file that has no frames."""
@@ -135,6 +139,7 @@ class JournalFile:
             self.number = _CYCLE.unpack(cycle)[1]
             self.position = end
 
+        self.has_valid_start = _has_valid_start(data)
         has_bad_end = bool(cycle) and data.startswith(cycle, end)
         used_bytes = len(data) if has_bad_end else end
         last_start = end if has_bad_end or not frames else end - _FRAME.size - len(frames[-1])
@@ -152,11 +157,11 @@ class JournalFile:
     def shrink(self) -> None:
         """Free the disk space of a file without frames.
 
-        A few bytes stay, because an empty file would look truncated.
+        A few bytes stay, because the file would look truncated or corrupt without them.
         """
         if self._fd is not None:
             self._size_bytes = 0
-            self._files.ftruncate(self._fd, _FRAME.size)
+            self._files.ftruncate(self._fd, SHRUNK_BYTES)
 
     def remove(self) -> None:
         """Remove the file, durably."""
@@ -202,6 +207,14 @@ def _intact_frames(data: bytes, beginning: bytes) -> Iterator[tuple[int, bytes, 
         if entries is not None:
             yield at, cycle, entries
         at = data.find(beginning, at + (1 if entries is None else _FRAME.size + len(entries)))
+
+
+def _has_valid_start(data: bytes) -> bool:
+    if len(data) < SHRUNK_BYTES:
+        return data == bytes(_FRAME.size)  # as 0.12.0 has shrunk it
+
+    _, kind, _, _ = _ENTRY.unpack_from(data, _FRAME.size)
+    return data[0] in (0, _KIND[0]) and kind in (BATCHES, CREATED, SYNCED)
 
 
 def _last_cycle(data: bytes) -> bytes:

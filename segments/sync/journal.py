@@ -185,7 +185,8 @@ class Journal:
             # unless the machine has lost power, the logs have everything that a missing or short journal had
             if has_lost_power and not verdict.is_loss:
                 was_used = self.expected.synced_bytes(file.path) is not None
-                verdict = judge(size, size or 0, synced_bytes=max(file.synced_bytes, int(was_used)))
+                intact_bytes = (size or 0) if file.has_valid_start else 0
+                verdict = judge(size, intact_bytes, synced_bytes=max(file.synced_bytes, int(was_used)))
 
             if verdict.is_loss:
                 has_lost = True

@@ -163,6 +163,13 @@ async def test_a_missing_log_or_folder_is_a_loss(single, what, loses_power):
     await single.check({}, is_loss=True)
 
 
+@pytest.mark.parametrize("filler", [b"\0", b"?"])
+async def test_a_log_that_is_wholly_overwritten_is_a_loss(single, filler):
+    await single.crash()
+    change(single.log, lambda data: filler * len(data))
+    await single.check({}, is_loss=True)
+
+
 async def test_the_segment_after_a_log_that_is_gone_since_a_clean_stop_works(tmp_path):
     async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
@@ -204,6 +211,8 @@ async def test_a_short_journal_is_a_loss_after_a_power_loss(single, caplog, firs
         pytest.param(lambda data: data[:14] + bytes([data[14] ^ 1]) + data[15:], [0], id="the mark"),
         pytest.param(lambda data: data[:22] + b"?" + data[23:], [0], id="the size of a frame"),
         pytest.param(lambda data: bytes(512) + data[512:], [0, 1], id="a sector of zeros"),
+        pytest.param(lambda data: bytes(4096) + data[4096:], range(5), id="a block of zeros"),
+        pytest.param(lambda data: b"?" * len(data), range(5), id="all of it"),
     ],
 )
 async def test_damage_in_the_journal_loses_only_its_frames(single, harm, lost):
@@ -247,6 +256,7 @@ def metadata_log(folder):
 
 METADATA_LOSSES = {
     "damaged": lambda folder, _: change(metadata_log(folder), lambda data: data[:100] + b"?!" + data[102:]),
+    "zeros": lambda folder, _: change(metadata_log(folder), lambda data: bytes(len(data))),
     "short": lambda folder, _: change(metadata_log(folder), lambda data: data[:-200]),
     "put back": lambda folder, older: metadata_log(folder).write_bytes(older),
     "missing": lambda folder, _: metadata_log(folder).unlink(),

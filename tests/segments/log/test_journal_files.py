@@ -1,7 +1,10 @@
 """One file of the journal through its cycles, and the replay of one log."""
 
+from contextlib import suppress
+from itertools import count, product
+
 import pytest
-from support.disks.lossy_disk import LossyDisk
+from support.disks.lossy_disk import LossyDisk, PowerLoss
 from support.segments.histories import a_folder, after_power_loss
 from support.segments.segment_stores import TOPIC_ID
 
@@ -12,6 +15,7 @@ from walrusmq.segments.log.journal_files import (
     BATCHES,
     CREATED,
     OF_PRODUCERS,
+    SHRUNK_BYTES,
     SYNCED,
     ByteRun,
     JournaledLog,
@@ -91,13 +95,51 @@ def test_a_file_grows_in_steps_and_is_continued_after_a_load():
 
 
 def test_a_shrunk_or_removed_file_grows_again_with_its_next_frame():
-    for free, size_bytes in (JournalFile.shrink, 28), (JournalFile.remove, None):
+    for free, size_bytes in (JournalFile.shrink, SHRUNK_BYTES), (JournalFile.remove, None):
         file, disk = used(OLD, [])
         free(file)
         assert (disk.size_of(PATH), loaded(disk)) == (size_bytes, ([], Verdict.WHOLE))
 
         file.append(b"next")
         assert [len(after_power_loss(disk)[PATH]) for _ in range(5)] == [GROWTH_BYTES] * 5
+
+
+@pytest.mark.parametrize("is_shrunk", [False, True])
+def test_no_power_loss_takes_the_valid_start_from_a_file_that_has_had_a_frame(is_shrunk):
+    for seed, calls_left in product(range(20), range(9)):
+        file, disk = used(OLD)
+        disk.chance.seed(seed)
+        calls = count()
+
+        def cut_power(_, calls=calls, calls_left=calls_left):
+            if next(calls) == calls_left:
+                raise PowerLoss
+
+        disk.before_call = cut_power
+        with suppress(PowerLoss):
+            file.clear()
+            if is_shrunk:
+                file.shrink()
+                file.clear()  # so that the new size is synced
+            file.begin(2)
+            file.append(pack_entry(LOG_ID, CREATED, 0, 2000), bytes(2000))
+        disk.crash()
+
+        found = JournalFile(disk, PATH)
+        found.load()
+        assert found.has_valid_start, (seed, calls_left)
+
+
+@pytest.mark.parametrize(
+    ("content", "is_valid"),
+    [(bytes(28), True), (b"", False), (bytes(27), False), (bytes(512), False), (b"\1" * 512, False)],
+)
+def test_zeros_alone_are_a_valid_start_only_in_a_file_that_an_earlier_release_has_shrunk(content, is_valid):
+    _, disk = used(OLD)
+    disk.names[PATH].cached[:] = content
+
+    found = JournalFile(disk, PATH)
+    assert (found.load(), found.has_valid_start) == ([], is_valid)
 
 
 def test_entries_are_joined_into_runs_until_their_log_is_synced():

@@ -201,7 +201,7 @@ async def test_a_nearly_full_disk_is_left_to_the_logs(node):
     await node.write(0, 1)
     node.disk.room = 2000
     await node.flush()
-    assert node.journal_sizes() == [journal_files._FRAME.size]
+    assert node.journal_sizes() == [journal_files.SHRUNK_BYTES]
     await survives_a_power_loss(node)
 
 
