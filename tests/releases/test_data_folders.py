@@ -10,6 +10,8 @@ from support.wire.reading import only_partition, read_compacted
 
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 
+pytestmark = pytest.mark.medium
+
 NAMES = sorted(path.stem for path in RELEASES.glob("*.json"))
 FOLDERS = [(release, name) for release in NAMES for name in expectation(release)["folders"]]
 

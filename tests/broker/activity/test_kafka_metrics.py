@@ -24,6 +24,8 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 from walrusmq.segments.rollover_reason import RolloverReason
 
+pytestmark = pytest.mark.medium
+
 LAG_SECONDS = "walrus_consumergroup_lag_seconds"
 Samples = dict[tuple[str, ...], float]
 

@@ -26,6 +26,8 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import HEADER_BYTES, PLACED, seal_checksum
 from walrusmq.segments.counters import RecentSyncs
 
+pytestmark = pytest.mark.medium
+
 LONGEST = 2**31 - 1
 
 

@@ -24,6 +24,8 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchRequest
 from walrusmq.protocol.messages.internal.stream_batches import StreamBatchesResponse
 
+pytestmark = pytest.mark.medium
+
 LEADER, NEAR, FAR = 1, 2, 3
 RACK = "b"
 PATIENCE_MS = int(PATIENCE_S * 1000)

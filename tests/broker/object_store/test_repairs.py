@@ -16,6 +16,8 @@ from support.waiting import until
 from walrusmq.broker.object_store import repairs
 from walrusmq.broker.object_store.bucket import ObjectArchived, StoreError
 
+pytestmark = pytest.mark.medium
+
 
 def damage(bucket, key):
     bucket.objects[key] = bucket.objects[key].replace(VALUES[3], b"?" * len(VALUES[3]), 1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import asynccontextmanager
 
+import pytest
 from support.external.buckets import MemoryBucket
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import roll
@@ -21,6 +22,8 @@ from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.metrics.catalogue import STORE_STALE_PARTITION_AGE
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.log_config import FOREVER
+
+pytestmark = pytest.mark.medium
 
 WRITTEN_MS = 1_000_000
 

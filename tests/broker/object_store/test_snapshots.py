@@ -24,6 +24,8 @@ from walrusmq.client import Admin
 from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.segments.sealed import merging
 
+pytestmark = pytest.mark.medium
+
 
 async def test_objects_stay_until_the_last_snapshot_that_names_them_expires(tmp_path):
     async with old_node(tmp_path, remote_snapshot_count=2, remote_storage_delete_delay_ms=0) as node:

@@ -44,6 +44,8 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.sealed import merging
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture
 def bucket():

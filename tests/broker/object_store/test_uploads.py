@@ -32,6 +32,8 @@ from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Record, encode_batch
 
+pytestmark = pytest.mark.medium
+
 
 async def test_local_retention_keeps_the_newest_bytes_and_the_young_records(tmp_path: Path) -> None:
     async with running_node(tmp_path, **in_memory(MemoryBucket(), monitor_check_ms=50)) as node:

@@ -36,6 +36,8 @@ from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
 
+pytestmark = pytest.mark.medium
+
 
 def fourth(tmp_path, one, **given):
     join = "{}:{}".format(*one.internal_address)

@@ -18,6 +18,8 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.write_markers import MarkedPartition, MarkerToWrite, WriteMarkersRequest
 from walrusmq.protocol.records.batch import Producer
 
+pytestmark = pytest.mark.medium
+
 
 async def test_a_topic_has_three_identical_replicas_without_any_setting(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:

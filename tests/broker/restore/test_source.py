@@ -35,6 +35,8 @@ from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
 
+pytestmark = pytest.mark.medium
+
 
 async def refusal(folder, name, **given):
     with pytest.raises(DataFolderError) as raised:

@@ -25,6 +25,8 @@ from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture(autouse=True)
 def patient_stops(monkeypatch):

@@ -31,6 +31,8 @@ from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, S
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.rollover_reason import RolloverReason
 
+pytestmark = pytest.mark.medium
+
 ALARM = "keep the disks: a restore from the object store may lack the latest records of"
 
 

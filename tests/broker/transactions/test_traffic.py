@@ -27,6 +27,8 @@ from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.segments.leader.transaction_admission import Origin, Ticket
 
+pytestmark = pytest.mark.medium
+
 ONE_REPLICA = {"default_replication_factor": 1, "transaction_state_log_replication_factor": 1}
 both_protocols = pytest.mark.parametrize("adds", [False, True], ids=["first protocol", "second protocol"])
 

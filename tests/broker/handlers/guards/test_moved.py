@@ -49,6 +49,8 @@ from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFe
 from walrusmq.protocol.messages.write_txn_markers import WritableTxnMarker, WritableTxnMarkerTopic
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
+pytestmark = pytest.mark.medium
+
 APIS = {API_BY_KEY[key].name: API_BY_KEY[key] for key in HANDLER_MODULES}
 LEAVING = {"group_id": "b", "member_id": "m", "member_epoch": -1}
 MARKER = WritableTxnMarker(producer_id=9, topics=[WritableTxnMarkerTopic(name="t", partition_indexes=[0])])

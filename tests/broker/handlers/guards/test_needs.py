@@ -21,6 +21,8 @@ from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.server.handling import Route
 from walrusmq.protocol.messages import API_BY_KEY
 
+pytestmark = pytest.mark.medium
+
 BOTH_WAYS = pytest.mark.parametrize("way", ["listen_address", "gateway_address"])
 BEFORE_LOGIN = {"SaslHandshake", "SaslAuthenticate"}
 #: The partition repeats the group's error, or aiokafka would ignore it. See tests/interop/differences.md.

@@ -32,7 +32,7 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOf
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
 from walrusmq.segments.rollover_reason import RolloverReason
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.medium, pytest.mark.asyncio(loop_scope="module")]
 
 Nodes = tuple[Node, Node, Node]
 SETTINGS: dict[str, Any] = {

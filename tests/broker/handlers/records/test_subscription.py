@@ -36,6 +36,8 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.rollover_reason import RolloverReason
 
+pytestmark = pytest.mark.medium
+
 FOREVER_MS = 200_000
 MIB = 1 << 20
 TOPICS = "a", "b"
