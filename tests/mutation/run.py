@@ -201,6 +201,9 @@ class Mutations:
     def pytest_runtestloop(self, session):
         assert not session.testsfailed, "a test file can't be collected"
         mutants = self._draw_mutants()
+        if not mutants:
+            pytest.exit("no mutant matches --only and REGEX", pytest.ExitCode.USAGE_ERROR)
+
         probes = {place: number for number, place in enumerate({(each.function, each.line): 0 for each in mutants})}
         gc.collect()
         gc.freeze()

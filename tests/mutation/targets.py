@@ -19,7 +19,9 @@ def source_modules(prefixes):
             parts = path.relative_to(TESTS.parent).with_suffix("").parts
             if not path.stem.startswith("__"):
                 names.add(".".join(parts).removeprefix("walrusmq."))
-    return sorted(name for name in names if name.startswith(tuple(prefixes)))
+
+    starts = tuple(prefix.removeprefix("walrusmq.") for prefix in prefixes)
+    return sorted(name for name in names if name.startswith(starts))
 
 
 def names_in(module):
