@@ -51,7 +51,7 @@ class ExpectedFiles:
         self._path = f"{os.path.dirname(topics_folder)}/{EXPECTED_FILE}"
         content = b"" if is_void else read_whole(self._files, self._path) or b""
         self._sizes = {name.decode(): int(size) for name, size in _LINE.findall(content)}
-        self._sizes |= {name.partition("/")[0]: 0 for name in self._sizes}
+        self._sizes |= {name.partition("/")[0]: 0 for name in self._sizes if "/" in name}
 
     def synced_bytes(self, path: str) -> int | None:
         """Return the minimum size that a file should have had at startup: 0 for a folder, None if it isn't listed."""

@@ -63,6 +63,7 @@ pack_log_id = _LOG_ID.pack
 pack_entry = _ENTRY.pack
 ENTRY_BYTES = _ENTRY.size
 SHRUNK_BYTES = _FRAME.size + ENTRY_BYTES
+"""The start of a file that stays for good, once it has had a frame."""
 
 
 class JournalFile:
@@ -211,7 +212,7 @@ def _intact_frames(data: bytes, beginning: bytes) -> Iterator[tuple[int, bytes, 
 
 def _has_valid_start(data: bytes) -> bool:
     if len(data) < SHRUNK_BYTES:
-        return data == bytes(_FRAME.size)  # as 0.12.0 has shrunk it
+        return False
 
     _, kind, _, _ = _ENTRY.unpack_from(data, _FRAME.size)
     return data[0] in (0, _KIND[0]) and kind in (BATCHES, CREATED, SYNCED)

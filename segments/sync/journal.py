@@ -37,6 +37,7 @@ from walrusmq.segments.log.journal_files import (
     ENTRY_BYTES,
     GROWTH_BYTES,
     JOURNAL_FILES,
+    SHRUNK_BYTES,
     SYNCED,
     JournaledLog,
     JournalFile,
@@ -184,9 +185,10 @@ class Journal:
             verdict = file.verdict
             # unless the machine has lost power, the logs have everything that a missing or short journal had
             if has_lost_power and not verdict.is_loss:
-                was_used = self.expected.synced_bytes(file.path) is not None
-                intact_bytes = (size or 0) if file.has_valid_start else 0
-                verdict = judge(size, intact_bytes, synced_bytes=max(file.synced_bytes, int(was_used)))
+                listed_bytes = self.expected.synced_bytes(file.path) or 0
+                needs_start = listed_bytes >= SHRUNK_BYTES  # 0.12.0 listed one byte, and kept no start in a shrunk file
+                intact_bytes = 0 if needs_start and not file.has_valid_start else size or 0
+                verdict = judge(size, intact_bytes, synced_bytes=max(file.synced_bytes, listed_bytes))
 
             if verdict.is_loss:
                 has_lost = True
@@ -334,7 +336,7 @@ class Journal:
         """After a round of syncs, list the journal's files and these new logs as `expected`."""
         used = [file for file in self._pair if file.position and file not in self._listed]
         self._listed.update(used)
-        self.expected.add(dict.fromkeys([*(file.path for file in used), *(log.file.path for log in logs)], 1))
+        self.expected.add({file.path: SHRUNK_BYTES for file in used} | {log.file.path: 1 for log in logs})
 
     @property
     def has_starts(self) -> bool:

@@ -130,16 +130,13 @@ def test_no_power_loss_takes_the_valid_start_from_a_file_that_has_had_a_frame(is
         assert found.has_valid_start, (seed, calls_left)
 
 
-@pytest.mark.parametrize(
-    ("content", "is_valid"),
-    [(bytes(28), True), (b"", False), (bytes(27), False), (bytes(512), False), (b"\1" * 512, False)],
-)
-def test_zeros_alone_are_a_valid_start_only_in_a_file_that_an_earlier_release_has_shrunk(content, is_valid):
+@pytest.mark.parametrize("content", [b"", bytes(SHRUNK_BYTES - 1), bytes(512), b"\1" * 512])
+def test_an_overwritten_file_has_no_valid_start(content):
     _, disk = used(OLD)
     disk.names[PATH].cached[:] = content
 
     found = JournalFile(disk, PATH)
-    assert (found.load(), found.has_valid_start) == ([], is_valid)
+    assert (found.load(), found.has_valid_start) == ([], False)
 
 
 def test_entries_are_joined_into_runs_until_their_log_is_synced():

@@ -402,6 +402,19 @@ async def test_a_damaged_journal_is_replayed_up_to_the_damage(node, damage):
     assert node.stored(0) == node.acknowledged[0][: damage != "foreign"]
 
 
+@pytest.mark.parametrize("content", [bytes(28), b"WQj1".ljust(28, b"\1"), bytes(4096)])
+async def test_a_torn_frame_in_a_file_that_0_12_0_has_shrunk_is_no_damage(node, content):
+    await node.write(0, 1)
+    await node.flush()
+    await node.cut_power()
+
+    (node.folder / "segments.expected").write_bytes(b"journal-1 1\n")
+    (node.folder / "topics" / "journal-1").write_bytes(content)
+
+    assert Finding.LOST_JOURNAL not in node.start().store.opener.verdict
+    node.check()
+
+
 async def test_frames_of_an_earlier_use_of_a_file_are_not_replayed(node):
     await node.write(0, 1)
     await node.flush()
