@@ -33,6 +33,8 @@ from walrusmq.consensus.transport.link import CLOSED_PORT_RETRY_MS, Link
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.network import sockets
+from walrusmq.runtime.system import system
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.restarts.folder_use import FolderStamps
@@ -219,3 +221,7 @@ async def test_a_wiped_founder_listens_for_longer_than_a_node_takes_to_dial_it_a
     link.stop()
     await link.wait_closed()
     assert listening_time_s(founder) * 1000 > TransportTimes().connect_ms + CLOSED_PORT_RETRY_MS
+
+
+def test_a_mac_times_durations_with_the_clock_that_counts_its_sleep():
+    assert (clocks.steady_s is system.lease_clock) == (PROFILE == "macos" or sys.platform == "darwin")

@@ -157,6 +157,8 @@ class ProcessCalls(ABC):
 
     lease_clock: Callable[[], float]
     """Monotonic seconds that keep running while the machine is suspended, because a lease must expire meanwhile."""
+    steady_clock: Callable[[], float] | None = None
+    """What times durations, if not Python's ``perf_counter``."""
 
     @abstractmethod
     def real_now_ms(self) -> int:

@@ -30,6 +30,8 @@ class MacOS(Posix):
 
     def __init__(self) -> None:
         super().__init__()
+        # Python's own clocks stop while a Mac sleeps (CPython #85475), but a remote broker's record locks expire.
+        self.steady_clock = self.lease_clock
         self._batches: dict[int, dict[int, int]] = {}
         """For each thread in a `sync_batch`, a descriptor on each device that it has yet to flush."""
 

@@ -46,8 +46,8 @@ def _own_time_module() -> ModuleType:
     return module
 
 
-steady_s: Callable[[], float] = _own_time_module().perf_counter
-"""Seconds that never go back. They may stand still while the machine is suspended, so no lease may depend on them."""
+steady_s: Callable[[], float] = system.steady_clock or _own_time_module().perf_counter
+"""Seconds that never go back. On Linux they stand still during a suspension, so no lease may depend on them."""
 
 wall_s: Callable[[], float] = time.time
 """Seconds since 1970."""
