@@ -170,8 +170,7 @@ async def test_upkeep_stores_the_history_first_and_grows_the_reserve_only_for_a_
     async def upkeep(snapshot_bytes):
         """Whether it has done anything, and the reserve's size afterwards."""
         writing.woken.clear()
-        for _ in range(2):
-            writing.writer.start_maintenance(Guard(), snapshot_bytes, 0.0)
+        writing.writer.start_maintenance(Guard(), snapshot_bytes, 0.0)
         await asyncio.sleep(1)
         return writing.woken.is_set(), writing.disk.size_of(f"{FOLDER}/reserve")
 

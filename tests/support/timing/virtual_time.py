@@ -97,6 +97,9 @@ def block(seconds: float) -> None:
 @pytest.fixture
 async def virtual_time() -> AsyncIterator[VirtualTime]:
     """Run the test in virtual time. Name it before any fixture that starts a node."""
+    if not isinstance(asyncio.get_running_loop(), asyncio.SelectorEventLoop):
+        pytest.skip("virtual time needs a selector loop, and Windows has a proactor")
+
     with VirtualTime() as time:
         yield time
 
