@@ -14,6 +14,7 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import PROCESS_PATIENCE_S, eventually
 from support.wire.raw_client import RawClient
 
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.testing import Broker, Cluster
 
@@ -95,6 +96,20 @@ def test_clients_go_on_without_the_leader_the_coordinator_or_the_controller(
             cluster.wait_for_copies(timeout=0)
         victim.restart()
         cluster.wait_for_copies()
+
+
+@pytest.mark.medium
+@pytest.mark.walrus(offsets_topic_replication_factor=1, offsets_topic_num_partitions=1)
+def test_a_coordinator_without_a_leader_is_looked_for_like_any_other_leader(walrus_cluster: Cluster) -> None:
+    victim = walrus_cluster.coordinator("billing")
+    victim.kill()
+    with RawClient(walrus_cluster.controller().bootstrap_servers) as client:
+        eventually(lambda: client.ask(FindCoordinatorRequest(key="billing"), 3).error_code)
+
+    with pytest.raises(RuntimeError, match="no node that works has __consumer_offsets/0"):
+        walrus_cluster.coordinator("billing")
+    victim.restart()
+    assert walrus_cluster.coordinator("billing") is victim
 
 
 @pytest.mark.walrus(**LONG_LEASES)

@@ -177,10 +177,10 @@ class LocalCluster(LocalControls):
 
     def coordinator(self, group: str) -> LocalBroker:
 
-        async def find(node: Node) -> int:  # the coordinator starts on first use, which needs the node's loop
-            return await node.coordinator.leader_for(group)
+        async def make_topic(node: Node) -> None:  # the coordinator starts on first use, which needs the node's loop
+            await node.coordinator.shards.log.make()
 
-        self._ask(find)
+        self._ask(make_topic)
         return self._broker_with_id(*self._wait_for_leaders(of_group(group)).values())
 
     def controller(self) -> LocalBroker:
