@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.broker.metadata.store_claim import SEGMENTS, begun_at, segment_in
 from walrusmq.broker.object_store.downloads import COPIED_BYTES, Downloads
 from walrusmq.broker.object_store.objects import CorruptObject, is_table, table_head
+from walrusmq.broker.restore.new_image import reopen
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker, read_marker
@@ -36,6 +37,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.object_store.bucket import Bucket
     from walrusmq.segments.segment import PartitionKey
+
+PLACEHOLDER_BYTES = 1
+"""The size of a segment that stands for missing ones. It isn't empty, and no batch is that small."""
 
 
 class UnreferencedObject(NamedTuple):
@@ -68,7 +72,9 @@ async def describe(
 
     The caller must still verify the object. If segments are missing before it, no open transactions are carried over.
     """
-    transactions: Transactions | None = None
+    # Only the table at the object's end tells where the segment begins: compaction may have removed its first batches.
+    continued = Transactions(opened.first_offset, opened.transactions)
+    after_gap = Transactions(opened.first_offset)
     size_bytes = 0
     end_offset = 0
     epoch = opened.leader_epoch
@@ -76,10 +82,8 @@ async def describe(
     spans: list[EpochSpan] = []
 
     async for header, marker in _batches(bucket, unnamed):
-        if transactions is None:
-            follows = unnamed.segment_id == opened.id or header.base_offset == opened.first_offset
-            transactions = Transactions(header.base_offset, opened.transactions if follows else ())
-        transactions.observe(header, marker)
+        continued.observe(header, marker)
+        after_gap.observe(header, marker)
 
         if header.max_timestamp > max_timestamp:
             max_timestamp = header.max_timestamp
@@ -90,8 +94,11 @@ async def describe(
         extend_spans(spans, EpochSpan(header.partition_leader_epoch, header.base_offset, end_offset))
 
     head = table_head(await bucket.get(unnamed.key, size_bytes)) if 0 < size_bytes < unnamed.size_bytes else None
-    if transactions is None or head is None or not opened.first_offset <= head[0] < end_offset:
+    if head is None or not opened.first_offset <= head[0] < end_offset:
         raise CorruptObject(f"the object {unnamed.key} is damaged, or doesn't fit its partition")
+
+    follows = unnamed.segment_id == opened.id or head[0] == opened.first_offset
+    transactions = continued if follows else after_gap
 
     segment = SealedSegment(
         id=unnamed.segment_id,
@@ -171,12 +178,16 @@ async def use_merged(
     if not fills_gap:
         return False
 
-    aborts = merge_pieces(pieces).crossing_aborts if pieces and not before else ()
+    # A placeholder only assumes that its transactions were aborted. The merged log has their markers.
+    placeholders = [piece for piece in pieces if piece.size_bytes == PLACEHOLDER_BYTES]
+    assumed = [abort for piece in placeholders for abort in piece.crossing_aborts] if not before else []
+    crossing = merge_pieces(pieces).crossing_aborts if pieces and not before else ()
+    aborts = tuple(abort for abort in crossing if abort not in assumed)
+
     still_open = opened.transactions
-    if own is None:  # follow the transactions that were open in it
-        earlier = tuple(
-            transaction for transaction in opened.transactions if transaction.first_offset < found.first_offset
-        )
+    if own is None or placeholders:  # it ends the chain, so follow the transactions that were open in it
+        undecided = *map(reopen, assumed), *opened.transactions
+        earlier = tuple(transaction for transaction in undecided if transaction.first_offset < found.first_offset)
         rewound = OpenSegment(found.id, opened.leader, 0, found.first_offset, (), transactions=earlier)
         found, still_open = await describe(downloads.bucket_at(""), unnamed, rewound)
         aborts += found.crossing_aborts
@@ -191,13 +202,8 @@ async def use_merged(
 
     sealed[start:end] = [*before, whole]
     if own is None:
-        partition.open = replace(
-            opened,
-            id=whole.id + 1,
-            leader_epoch=whole.leader_epoch,
-            first_offset=whole.end_offset,
-            transactions=still_open,
-        )
+        opened = replace(opened, id=whole.id + 1, leader_epoch=whole.leader_epoch, first_offset=whole.end_offset)
+    partition.open = replace(opened, transactions=still_open)
     return True
 
 
@@ -218,7 +224,7 @@ def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterab
             leader_epoch=opened.leader_epoch,
             first_offset=opened.first_offset,
             end_offset=segment.first_offset,
-            size_bytes=1,
+            size_bytes=PLACEHOLDER_BYTES,
             max_timestamp=NO_TIMESTAMP,
             max_timestamp_offset=NO_TIMESTAMP,
             holders=(),

@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.broker.object_store.lineage import Origin, encode_origins
-from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
+from walrusmq.segments.segment import Abort, OpenSegment, OpenTransaction, SealedSegment
 
 MAX_PRODUCER_EPOCH = 2**15 - 1
 
@@ -54,11 +54,7 @@ def _cut(partition: PartitionImage) -> None:
 
     # A transaction whose abort marker is lost counts as open, and is aborted again. A transaction whose commit marker
     # is lost stays committed.
-    aborted = [
-        OpenTransaction(abort.producer_id, MAX_PRODUCER_EPOCH, abort.first_offset)
-        for segment in lost
-        for abort in segment.crossing_aborts
-    ]
+    aborted = [reopen(abort) for segment in lost for abort in segment.crossing_aborts]
     still_open = [
         transaction
         for transaction in (*aborted, *opened.transactions)
@@ -69,6 +65,11 @@ def _cut(partition: PartitionImage) -> None:
         first_offset=max(end_offset, partition.log_start_offset),
         transactions=tuple(sorted(still_open, key=lambda transaction: transaction.first_offset)),
     )
+
+
+def reopen(abort: Abort) -> OpenTransaction:
+    """The transaction as it was before its marker. An abort doesn't keep the epoch, so it gets the highest."""
+    return OpenTransaction(abort.producer_id, MAX_PRODUCER_EPOCH, abort.first_offset)
 
 
 def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Origin]) -> None:

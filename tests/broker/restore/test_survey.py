@@ -1,9 +1,11 @@
 """What a restore makes of a snapshot and the objects beside it. The test writes both by hand."""
 
 import asyncio
+import re
 import sys
 from array import array
 from dataclasses import replace
+from itertools import accumulate, pairwise, product
 
 import pytest
 from support.external.buckets import MemoryBucket
@@ -158,6 +160,8 @@ CHAINS = {
     "merged in vain": (["PP!", "PP", "PP"], [(3, 2, "P-P-", 5)], ("2:2-4 3:4-6 4:6", [], []), [lost(0, 1)]),
     "merged from the middle": (["PP", "PP!"], [(2, 1, "PPP", 5)], ("1:0-2 3:4", [], []), [lost(2, 3)]),
     "merged into a later one": (["PT", "TT"], [(3, 2, "TTAT", 5)], ("1:0-2 3:2-6 4:6", [], [5]), []),
+    "merged over a commit": (["PT"], [(3, 4, "PP"), (3, 2, "CPPP", 5)], ("1:0-2 3:2-6 4:6", [], []), []),
+    "merged without its first batch": (["PT"], [(3, 2, "-AP", 5)], ("1:0-2 3:2-5 4:5", [(1, 3)], []), []),
     "merged behind a gap": (["PP"], [(4, 6, "PP"), (4, 4, "PPPP", 5)], ("1:0-2 4:4-8 5:8", [], []), [lost(2, 3)]),
 }
 
@@ -173,6 +177,122 @@ async def test_a_chain_has_all_that_the_store_can_give_and_the_rest_is_named(ben
     await old.survey(reads_all=True)
     assert (old.chain, old.missing) == (chain, missing)
     assert (bench.image.applied_index == 200) == any("-200-" in each.stored_key for each in old.partition.sealed)
+
+
+class History:
+    """A random log in segments, of which the store has lost some. One run of them was merged after the snapshot."""
+
+    def __init__(self, chance):
+        self.bounds = list(accumulate([chance.randint(1, 3) for _ in range(chance.randint(2, 6))], initial=0))
+        self.known = chance.randrange(len(self.bounds))
+        self.fates = chance.choices(["stored", "unstored", "damaged"], [3, 2, 1], k=len(self.bounds) - 1)
+        self.run = sorted(chance.sample(range(len(self.fates)), 2))
+
+        self.text = ""
+        for _ in range(self.bounds[-1]):
+            is_open = self.text.rstrip("P").endswith("T")
+            self.text += chance.choice("PTTAC" if is_open else "PTT")
+
+        self.transactions = [range(*found.span()) for found in re.finditer("T[PT]*[AC]?", self.text)]
+        self.merged = range(self.bounds[self.run[0]], self.bounds[self.run[1] + 1])
+        if any(self.outcome(each) == "open" and each.start < self.merged.stop for each in self.transactions):
+            self.merged = range(0)  # compaction stops at the last stable offset
+
+        aborted = [each for each in self.transactions if self.outcome(each) == "aborted"]
+        superseded = {at for at in self.merged if self.text[at] in "PT" and chance.random() < 0.3}
+        self.removed = superseded.union(*map(self.records_of, aborted))
+
+    def outcome(self, transaction):
+        return {"A": "aborted", "C": "committed"}.get(self.text[transaction[-1]], "open")
+
+    def records_of(self, transaction):
+        return {at for at in transaction if self.text[at] == "T"}
+
+    def aborts_crossing(self, first, end):
+        aborted = [each for each in self.transactions if self.outcome(each) == "aborted"]
+        return tuple(Abort(PRODUCER, each.start, each[-1]) for each in aborted if each.start < first <= each[-1] < end)
+
+    def open_at(self, end):
+        unfinished = [each for each in self.transactions if end < each.stop or self.outcome(each) == "open"]
+        return tuple(OpenTransaction(PRODUCER, 0, each.start) for each in unfinished if each.start < end)
+
+    def store(self, old):
+        """Returns the offsets of the pieces that can be read."""
+        readable = set()
+        for place, (first, end) in enumerate(pairwise(self.bounds)):
+            is_known = place < self.known
+            segment = old.upload(place + 1, first, self.text[first:end], begun_at=50 if is_known else 200)
+            if self.fates[place] == "stored":
+                readable.update(range(first, end))
+            elif self.fates[place] == "damaged":
+                old.damage(segment)
+            else:
+                del old.objects[segment.stored_key]
+                segment = replace(segment, stored_key="")
+
+            if is_known:
+                old.partition.sealed.append(replace(segment, crossing_aborts=self.aborts_crossing(first, end)))
+                old.partition.open = OpenSegment(place + 2, 1, 0, end, (1,), transactions=self.open_at(end))
+
+        text = "".join("-" if at in self.removed else self.text[at] for at in self.merged)
+        if text and not text.endswith("-"):
+            old.upload(self.run[1] + 1, self.merged.start, text, 5)
+        else:
+            self.merged = range(0)
+        return readable
+
+    def hidden_in(self, partition):
+        """The transactional records that a consumer of the restored chain skips."""
+        aborts = [abort for segment in partition.sealed for abort in segment.crossing_aborts]
+        hidden = set()
+        for segment, transaction in product(partition.sealed, self.transactions):
+            offsets = range(segment.first_offset, segment.end_offset)
+            firsts = [each.first_offset for each in partition.open.transactions]
+            firsts += [each.first_offset for each in aborts if each.marker_offset >= segment.end_offset]
+            if self.outcome(transaction) == "aborted" and (transaction[-1] in offsets or segment.generation):
+                firsts.append(transaction.start)
+            hidden |= {at for at in self.records_of(transaction) if at in offsets and at >= min(firsts, default=at + 1)}
+        return hidden
+
+
+@pytest.mark.parametrize("count", [300, pytest.param(10_000, marks=pytest.mark.soak)])
+async def test_any_history_comes_back_with_all_that_is_stored_and_each_transactions_outcome(bench, chance, count):
+    for _ in range(count):
+        old = Old(bench)
+        history = History(chance)
+        readable = history.store(old)
+        await old.survey(reads_all=True)
+
+        print(vars(history), old.chain, old.missing)
+        check_offsets(old, history, readable)
+        check_outcomes(old.partition, history)
+
+
+def offsets_in(partition):
+    return [at for segment in partition.sealed for at in range(segment.first_offset, segment.end_offset)]
+
+
+def check_offsets(old, history, readable):
+    restored = offsets_in(old.partition)
+    assert restored == sorted({*readable, *history.merged})
+    is_merged = any(segment.generation for segment in old.partition.sealed)
+    assert is_merged == (not readable.issuperset(history.merged)), "a merged segment is the last resort"
+
+    known = range(max(history.bounds[history.known], max(restored, default=0)))
+    spans = (re.match(r"offsets (\d+) to (\d+)", what) for what in old.missing)
+    named = {at for span in spans if span for at in range(int(span[1]), int(span[2]) + 1)}
+    assert named == set(known) - set(restored)
+
+
+def check_outcomes(partition, history):
+    restored = offsets_in(partition)
+    hidden = history.hidden_in(partition)
+    for transaction in history.transactions:
+        records = history.records_of(transaction).intersection(restored)
+        if history.outcome(transaction) != "committed":
+            assert records <= hidden
+        elif set(transaction).issubset(restored):
+            assert not records & hidden
 
 
 async def test_a_later_segments_metadata_is_derived_from_its_batches(bench):
