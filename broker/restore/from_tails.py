@@ -12,6 +12,7 @@ from itertools import groupby, takewhile
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.tails import extend_over_tails, of_segment
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
 
 if TYPE_CHECKING:
@@ -19,6 +20,27 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.tails import Tail
 
 _END = attrgetter("end_offset")
+
+
+def seal_at_tails(partition: PartitionImage, later: SealedSegment) -> bool:
+    """Before a later segment is appended, seal the open one where its tails end, unless they surely lack some of it.
+
+    The transactions that are open there can then end in a later segment. Returns whether it was sealed.
+    """
+    opened = partition.open
+    tails = of_segment(partition.tails, opened.id)
+    if not tails or later.id == opened.id:
+        return False
+
+    last = tails[-1]
+    lacking = later.first_offset - last.end_offset
+    if lacking < 0 or (lacking > 0 and later.id == opened.id + 1):
+        return False
+
+    unstored = replace(tails[0].as_segment(), stored_key="")
+    partition.sealed.append(extend_over_tails(unstored, tails))
+    partition.open = replace(opened, id=opened.id + 1, first_offset=last.end_offset, transactions=last.transactions)
+    return True
 
 
 def use_tails(partition: PartitionImage, unreadable: Container[str]) -> list[SealedSegment]:

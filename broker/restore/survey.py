@@ -20,7 +20,7 @@ from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.restore import later_segments, new_image, staleness
 from walrusmq.broker.restore.first_batches import StoredGroups
-from walrusmq.broker.restore.from_tails import use_tails
+from walrusmq.broker.restore.from_tails import seal_at_tails, use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.protocol.features import Feature
@@ -275,6 +275,8 @@ class Survey:
             for unnamed in objects:
                 try:
                     segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
+                    if seal_at_tails(partition, segment):
+                        segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
                     await self._downloads.verify(segment)
                 except StoreError as error:
                     fault = await self._own_fault(error)

@@ -187,6 +187,27 @@ async def test_a_transaction_stays_committed_if_the_tails_have_all_of_a_sealed_s
         assert await committed_values(new) == [b"first", b"second"]
 
 
+async def test_a_transaction_stays_committed_if_its_segment_was_sealed_after_the_snapshot(tmp_path, bucket):
+    async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
+        done, aborted, running = [await TransactionalProducer.started(wire, name) for name in "xyz"]
+        for producer in (done, aborted, running):
+            assert await producer.write("t", producer.name.encode()) == 0
+        await in_tails(old)
+        await next_snapshot(old)
+        await old.object_store.snapshots._taking.acquire()
+
+        await roll([old], "t", old.node_id)
+        assert [await done.write("t", b"second"), await done.commit(), await aborted.abort()] == [0, 0, 0]
+        await until(lambda: len(old.led.get("t", 0).log.transactions.open) == 1)
+        await roll([old], "t", old.node_id)
+        await stored([old])
+        await old.kill()
+        del bucket.objects[sealed(old)[0].stored_key]
+
+    async with restored(tmp_path, bucket) as new:
+        assert await committed_values(new) == [b"x", b"second"]
+
+
 async def test_compaction_waits_for_the_upload_and_the_tails_count_until_its_result_is_stored(
     tmp_path, bucket, monkeypatch
 ):

@@ -180,13 +180,18 @@ async def test_a_chain_has_all_that_the_store_can_give_and_the_rest_is_named(ben
 
 
 class History:
-    """A random log in segments, of which the store has lost some. One run of them was merged after the snapshot."""
+    """A random log in segments and tails, of which the store has lost some. One run was merged after the snapshot."""
 
     def __init__(self, chance):
         self.bounds = list(accumulate([chance.randint(1, 3) for _ in range(chance.randint(2, 6))], initial=0))
         self.known = chance.randrange(len(self.bounds))
         self.fates = chance.choices(["stored", "unstored", "damaged"], [3, 2, 1], k=len(self.bounds) - 1)
         self.run = sorted(chance.sample(range(len(self.fates)), 2))
+
+        self.tails = []
+        for segment_id, (first, end) in enumerate(pairwise(self.bounds[: self.known + 2]), 1):
+            cuts = sorted({first, chance.randint(first, end), chance.randint(first, end)})
+            self.tails += [(segment_id, *span, chance.random() < 0.2) for span in pairwise(cuts)]
 
         self.text = ""
         for _ in range(self.bounds[-1]):
@@ -241,6 +246,22 @@ class History:
             self.merged = range(0)
         return readable
 
+    def store_tails(self, old):
+        """Returns the offsets of the tails that can be read."""
+        readable = set()
+        for segment_id, first, end, is_damaged in self.tails:
+            earlier = [tail.size_bytes for tail in old.partition.tails if tail.segment_id == segment_id]
+            old.add_tail(segment_id, first, self.text[first:end], sum(earlier))
+
+            *others, tail = old.partition.tails
+            tail = tail._replace(crossing_aborts=self.aborts_crossing(first, end), transactions=self.open_at(end))
+            old.partition.tails = (*others, tail)
+            if is_damaged:
+                old.damage(tail)
+            else:
+                readable.update(range(first, end))
+        return readable
+
     def hidden_in(self, partition):
         """The transactional records that a consumer of the restored chain skips."""
         aborts = [abort for segment in partition.sealed for abort in segment.crossing_aborts]
@@ -261,10 +282,11 @@ async def test_any_history_comes_back_with_all_that_is_stored_and_each_transacti
         old = Old(bench)
         history = History(chance)
         readable = history.store(old)
+        in_tails = history.store_tails(old)
         await old.survey(reads_all=True)
 
         print(vars(history), old.chain, old.missing)
-        check_offsets(old, history, readable)
+        check_offsets(old, history, readable, in_tails)
         check_outcomes(old.partition, history)
 
 
@@ -272,13 +294,14 @@ def offsets_in(partition):
     return [at for segment in partition.sealed for at in range(segment.first_offset, segment.end_offset)]
 
 
-def check_offsets(old, history, readable):
+def check_offsets(old, history, readable, in_tails):
     restored = offsets_in(old.partition)
-    assert restored == sorted({*readable, *history.merged})
+    assert restored == sorted({*readable, *history.merged, *in_tails})
     is_merged = any(segment.generation for segment in old.partition.sealed)
     assert is_merged == (not readable.issuperset(history.merged)), "a merged segment is the last resort"
 
-    known = range(max(history.bounds[history.known], max(restored, default=0)))
+    tail_ends = [end for _, _, end, _ in history.tails]
+    known = range(max([history.bounds[history.known], *tail_ends, *restored]))
     spans = (re.match(r"offsets (\d+) to (\d+)", what) for what in old.missing)
     named = {at for span in spans if span for at in range(int(span[1]), int(span[2]) + 1)}
     assert named == set(known) - set(restored)
@@ -357,6 +380,18 @@ async def test_tails_stand_in_where_no_whole_segment_can_be_read(bench, sealed, 
         old.add_tail(*tail)
     await old.survey()
     assert (old.chain, old.missing, old.partition.tails) == (chain, missing, ())
+
+
+@pytest.mark.parametrize(
+    ("tail", "chain", "missing"),
+    [("PT", ("1:0-2 2:2-4 3:4", [], []), []), ("T", ("1:0-1 3:2-4 4:4", [(0, 1)], []), [lost(1, 1)])],
+)
+async def test_a_transaction_in_a_tail_commits_in_a_later_segment_only_if_nothing_is_lost(bench, tail, chain, missing):
+    old = Old(bench)
+    old.add_tail(1, 0, tail)
+    old.upload(2, 2, "TC")
+    await old.survey()
+    assert (old.chain, old.missing) == (chain, missing)
 
 
 @pytest.mark.parametrize(
