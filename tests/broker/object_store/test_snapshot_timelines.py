@@ -152,6 +152,34 @@ async def test_a_change_that_a_restore_must_not_miss_gets_an_early_snapshot(benc
     assert await node.run(9) == ["2 take"] * is_urgent
 
 
+async def test_further_changes_dont_put_an_early_snapshot_off(bench):
+    node = Controller(bench)
+    await node.run(1)
+
+    lines = []
+    for node_id in range(2, 6):
+        bench.register(node_id)
+        node.snapshots.store_soon()
+        lines += await node.run(1)
+
+    assert [line.split()[-1] for line in lines] == ["take"]
+
+
+async def test_a_change_during_a_snapshot_gets_another_early_one(bench):
+    node = Controller(bench)
+    put = node.put
+
+    async def put_while_a_user_changes(key, data):
+        node.put = put
+        bench.register(2)
+        node.snapshots.store_soon()
+        await put(key, data)
+
+    node.put = put_while_a_user_changes
+    await node.run(9)
+    assert await node.kept() == [0, 2]
+
+
 @pytest.mark.parametrize(("interval_s", "check_s"), [(0, 1), (1, 0.25), (60, 1)])
 async def test_only_a_controller_with_an_interval_takes_snapshots_but_any_node_takes_a_last(bench, interval_s, check_s):
     node = Controller(bench, interval_s)

@@ -126,6 +126,25 @@ async def test_the_verdict_on_a_large_batch_waits_for_its_consumer_and_expires_s
     assert not store.resources.handles.pinned
 
 
+async def test_a_large_batch_that_could_not_be_read_is_soon_verified_again(virtual_time, store, monkeypatch):
+    monkeypatch.setattr(verification, "BUDGET_BYTES", 100)
+    partition = a_partition(store, config=NEVER)
+    append(partition, bytes(1000))
+    log = Path(partition.log.file.path)
+    flip(log, 70)
+
+    assert [read_bytes(partition, 0), read_bytes(partition, 0)] == [b"", b""], "the thread is at work"
+    await asyncio.sleep(1)
+    flip(log, 70)
+    with pytest.raises(KafkaStorageError):
+        read_bytes(partition, 0)
+
+    await asyncio.sleep(verification.KEEP_VERDICT_S)
+    assert not read_bytes(partition, 0)
+    await asyncio.sleep(1)
+    assert read_bytes(partition, 0)
+
+
 async def test_a_first_batch_whose_length_leads_past_the_log_is_an_error_even_if_it_is_fresh(store):
     partition = a_partition(store, config=NEVER)
     append(partition, "old")
