@@ -28,8 +28,10 @@ PARTITIONS = 3
 ROUND = 60
 #: A program waits for its predecessor's session and transaction to time out.
 PROGRESS_S = 120.0
-#: The transaction timeout of Kafka Streams is 10 s.
-FREEZE_S = 13
+#: The transaction timeout of Kafka Streams is 10 s. This also leaves room for a failover before it.
+FREEZE_S = 20
+#: About one freeze in four holds up no transaction, so each node may be frozen several times.
+MAX_FREEZES = 4
 FEED_PAUSE_S = 0.05
 SETTINGS = {
     "offsets.topic.num.partitions": 3,
@@ -140,7 +142,7 @@ def test_kafka_streams_runs_through_nodes_that_freeze_beyond_its_transaction_tim
         with running([*command, flow.nodes.bootstrap, "from", "to", str(tmp_path / "state")], flow.log_path) as process:
             flow.add_round()
             flow.read_until(flow.sent * len(KEYS), process)
-            for count, node in enumerate([*nodes] * 2):
+            for count, node in enumerate([*nodes] * MAX_FREEZES):
                 if count >= len(nodes) and time_outs():
                     break
                 feed(1)
