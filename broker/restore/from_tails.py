@@ -29,7 +29,7 @@ def seal_at_tails(partition: PartitionImage, later: SealedSegment) -> bool:
     """
     opened = partition.open
     tails = of_segment(partition.tails, opened.id)
-    if not tails or later.id == opened.id:
+    if not tails or later.id == opened.id or tails[-1].end_offset <= partition.log_start_offset:
         return False
 
     last = tails[-1]

@@ -139,12 +139,17 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unreferen
 
 
 async def use_merged(
-    downloads: Downloads, partition: PartitionImage, unnamed: UnreferencedObject, faults: Container[str]
+    downloads: Downloads,
+    partition: PartitionImage,
+    unnamed: UnreferencedObject,
+    faults: Container[str],
+    has_all_markers: bool = False,
 ) -> bool:
     """If the object is a merged segment's, and has offsets that the partition lacks, put it in the place of its pieces.
 
     That is the last resort, since it is more compacted than they are. ``faults`` are the keys of unreadable objects.
-    Returns whether the object is used. Raises StoreError.
+    ``has_all_markers`` says that no marker can have expired since the snapshot. Returns whether the object is used.
+    Raises StoreError.
     """
 
     def lacks_any(segments: Iterable[SealedSegment]) -> bool:
@@ -178,8 +183,8 @@ async def use_merged(
     if not fills_gap:
         return False
 
-    # A placeholder only assumes that its transactions were aborted. The merged log has their markers.
-    placeholders = [piece for piece in pieces if piece.size_bytes == PLACEHOLDER_BYTES]
+    # A placeholder only assumes that its transactions were aborted. A merged log with all markers knows better.
+    placeholders = [piece for piece in pieces if has_all_markers and piece.size_bytes == PLACEHOLDER_BYTES]
     assumed = [abort for piece in placeholders for abort in piece.crossing_aborts] if not before else []
     crossing = merge_pieces(pieces).crossing_aborts if pieces and not before else ()
     aborts = tuple(abort for abort in crossing if abort not in assumed)

@@ -218,10 +218,14 @@ class Survey:
         self, topic: TopicImage, partition: PartitionImage, later: Iterable[UnreferencedObject]
     ) -> bool:
         """Whether the partition uses an object that was compacted ``delete.retention.ms`` after the snapshot."""
+        compacted_keys = self._compacted_late(topic, later)
+        return any(segment.stored_key in compacted_keys for segment in partition.sealed)
+
+    def _compacted_late(self, topic: TopicImage, later: Iterable[UnreferencedObject]) -> set[str]:
+        """The keys of the objects that may lack tombstones and markers which were written after the snapshot."""
         retention_ms = int(self._configs_of(topic).get("delete.retention.ms", 0))
         expiry_ms = self.source.name.taken_ms + retention_ms - CLOCKS_APART_MS
-        compacted_keys = {found.key for found in later if found.generation and found.modified_ms >= expiry_ms}
-        return any(segment.stored_key in compacted_keys for segment in partition.sealed)
+        return {found.key for found in later if found.generation and found.modified_ms >= expiry_ms}
 
     def _configs_of(self, topic: TopicImage) -> dict[str, str]:
         """The topic's configs, and the old nodes' defaults if the snapshot has them."""
@@ -247,14 +251,18 @@ class Survey:
                     partition.sealed[place] = new
                     self._record_use(new)
 
-            await self._use_merged(partition, [unnamed], faults)
+            await self._use_merged(partition, [unnamed], faults, has_all_markers=False)
 
     async def _use_merged(
-        self, partition: PartitionImage, objects: Iterable[UnreferencedObject], faults: Collection[str]
+        self,
+        partition: PartitionImage,
+        objects: Iterable[UnreferencedObject],
+        faults: Collection[str],
+        has_all_markers: bool,
     ) -> None:
         for unnamed in objects:  # a later generation may reach further back
             try:
-                if await later_segments.use_merged(self._downloads, partition, unnamed, faults):
+                if await later_segments.use_merged(self._downloads, partition, unnamed, faults, has_all_markers):
                     self._record_use(next(segment for segment in partition.sealed if segment.id == unnamed.segment_id))
             except StoreError as error:
                 await self._own_fault(error)
@@ -266,18 +274,22 @@ class Survey:
             self._image.feature_level = max(self._image.feature_level, Feature.MERGES.level)
 
     async def _continue(
-        self, topic: TopicImage, index: int, later: Iterable[UnreferencedObject], faults: Collection[str]
+        self, topic: TopicImage, index: int, later: Collection[UnreferencedObject], faults: Collection[str]
     ) -> None:
         partition = topic.partitions[index]
         bucket = self._downloads.bucket_at("")
+
+        # If a marker has expired, the next one is another transaction's. So what is open before a gap stays aborted.
+        has_all_markers = not self._compacted_late(topic, later)
+
         for segment_id, alike in groupby(later, attrgetter("segment_id")):
             objects = list(alike)
             for unnamed in objects:
                 try:
                     segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
-                    if seal_at_tails(partition, segment):
-                        segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
                     await self._downloads.verify(segment)
+                    if has_all_markers and seal_at_tails(partition, segment):
+                        segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
                 except StoreError as error:
                     fault = await self._own_fault(error)
                 else:
@@ -287,7 +299,7 @@ class Survey:
                         self.later_segments += 1
                     break
 
-            await self._use_merged(partition, objects, faults)
+            await self._use_merged(partition, objects, faults, has_all_markers)
             if partition.open.id <= segment_id:
                 self.missing.append(MissingRecords(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
 

@@ -45,6 +45,7 @@ NAME = SnapshotName(FOLDER, 100, TAKEN_MS)
 PRODUCER = 7
 URL = RestoreUrl("s3://bucket")
 DESCRIBED = Description("", "", "", [], {}, stale_partitions=[])
+KEEPS_MARKERS = DESCRIBED._replace(topic_defaults={"delete.retention.ms": "500000"})
 
 
 def batch(kind, offset, epoch=0, record=None):
@@ -174,7 +175,7 @@ async def test_a_chain_has_all_that_the_store_can_give_and_the_rest_is_named(ben
     for upload in later:
         old.upload(*upload)
 
-    await old.survey(reads_all=True)
+    await old.survey(KEEPS_MARKERS, reads_all=True)
     assert (old.chain, old.missing) == (chain, missing)
     assert (bench.image.applied_index == 200) == any("-200-" in each.stored_key for each in old.partition.sealed)
 
@@ -283,7 +284,7 @@ async def test_any_history_comes_back_with_all_that_is_stored_and_each_transacti
         history = History(chance)
         readable = history.store(old)
         in_tails = history.store_tails(old)
-        await old.survey(reads_all=True)
+        await old.survey(KEEPS_MARKERS, reads_all=True)
 
         print(vars(history), old.chain, old.missing)
         check_offsets(old, history, readable, in_tails)
@@ -358,9 +359,32 @@ async def test_tombstones_may_be_gone_only_from_what_was_compacted_long_after_th
 ):
     old = Old(bench)
     old.upload(1, 0, "PP", generation, at_ms=TAKEN_MS + after_ms)
-    survey = await old.survey(DESCRIBED._replace(topic_defaults={"delete.retention.ms": "500000"}, is_final=True))
+    survey = await old.survey(KEEPS_MARKERS._replace(is_final=True))
     lines = survey.recency_lines(TAKEN_MS)
     assert (lines[1].startswith("the snapshot is from a clean stop"), "tombstones" in lines[-1]) == (True, warns)
+
+
+@pytest.mark.parametrize("is_tail", [False, True])
+@pytest.mark.parametrize(("after_ms", "aborts"), [(439_999, []), (440_000, [(1, 2)])])
+async def test_a_later_commit_counts_only_if_no_marker_before_it_may_have_expired(bench, is_tail, after_ms, aborts):
+    old = Old(bench)
+    if is_tail:
+        old.add_tail(1, 0, "PT")
+    else:
+        old.seal("PT")
+    old.upload(3, 4, "TC")
+    old.upload(3, 2, "-PTC", 5, at_ms=TAKEN_MS + after_ms)
+    await old.survey(KEEPS_MARKERS)
+    assert old.chain == ("1:0-2 3:2-6 4:6", aborts, [])
+
+
+async def test_tails_of_deleted_records_change_nothing_in_the_report(bench):
+    old = Old(bench)
+    old.add_tail(1, 0, "PP")
+    old.partition.log_start_offset = 2
+    old.upload(3, 4, "PP")
+    await old.survey()
+    assert old.missing == [lost(0, 3)]
 
 
 @pytest.mark.parametrize(
