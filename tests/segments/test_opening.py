@@ -190,6 +190,7 @@ async def test_a_gap_in_a_producers_batches_is_an_error_a_wait_or_the_result_of_
     await roll(partition, image)
     producers = partition.producers.snapshot(NOW_MS)
     store.release(*KEY)
+    await store.background.drained()  # without an offer, the next segment's files are removed
 
     image.open = OpenSegment(3, leader, leader - 1, first_offset, (leader,))
     partition = a_partition(store, image)
@@ -218,6 +219,16 @@ async def test_a_shortened_log_reuses_no_offset_even_if_the_disk_refuses_its_flo
 
     assert partition.log_end_offset >= 2
     assert partition.recovery.needs_rollover
+
+
+async def test_a_shortened_log_reuses_no_offset_even_if_a_start_ends_before_it_is_opened(restarted, tmp_path, disk):
+    interrupted = await restarted.after("stop", meanwhile=lambda path: os.truncate(path, 0))
+    disk.power_off()
+    await interrupted.stop()
+    disk.restart_process()
+
+    restarted.store = a_store(tmp_path, disk)
+    assert a_partition(restarted.store, restarted.image).log_end_offset >= 2
 
 
 async def test_an_open_log_that_no_other_file_proves_is_expected_at_the_next_start(restarted):

@@ -94,6 +94,15 @@ def test_a_flipped_bit_is_neither_kept_nor_copied(tmp_path):
             assert complete(a_replica(tmp_path, None), [bytes(damaged), LOG], size) == LOG, position
 
 
+def test_a_corrupt_batch_from_another_node_is_reported_as_soon_as_it_is_complete(tmp_path):
+    damaged = bytearray(BATCHES[0])
+    damaged[-2] ^= 1
+    replica = a_replica(tmp_path, None)
+
+    assert replica.add(bytes(damaged[:-1])) is None
+    assert replica.add(bytes(damaged[-1:])) is not None
+
+
 def test_a_salvage_keeps_every_intact_batch(tmp_path):
     for number in range(len(BATCHES)):
         damaged = bytearray(LOG)
