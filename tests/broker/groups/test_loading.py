@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from support.wire.group_members import (
     sync_request,
 )
 
+from walrusmq.broker.assembly import components
 from walrusmq.broker.coordination import shards, state_log
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.node import Node
@@ -30,6 +32,7 @@ from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 pytestmark = pytest.mark.slow
 
@@ -37,6 +40,8 @@ GROUPS = 300
 OFFSETS_PER_GROUP = 100
 #: The minimum number of requests that another client completes during the load.
 ANSWERED_MEANWHILE = 20
+#: What each step of the load counts as. In real time, a fast machine would need only a few slices.
+STEP_S = 10e-6
 
 
 async def commit_directly(node: Node, groups: int) -> None:
@@ -68,7 +73,7 @@ async def refusals(wire: Wire, group: str) -> dict[str, int]:
     }
 
 
-async def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> None:
+async def test_other_requests_are_served_during_a_long_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with (
         running_node(tmp_path, offsets_topic_num_partitions=1, offsets_commit_timeout_ms=60_000) as node,
         await Wire.to(node) as wire,
@@ -76,6 +81,8 @@ async def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> N
         await make_coordinator(wire)
         await create_topic(wire, "t")
         await commit_directly(node, GROUPS)
+
+    monkeypatch.setattr(components, "TimeSlicer", lambda _: TimeSlicer(count(step=STEP_S).__next__))
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         answered = 0
         while node.coordinator.is_loading:
