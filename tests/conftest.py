@@ -21,6 +21,13 @@ from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
 from support import seeds
 from support.background_errors import no_background_errors  # noqa: F401 (a fixture for all tests)
+from support.hangs import (  # noqa: F401 (hooks)
+    pytest_exception_interact,
+    pytest_keep_stderr,
+    pytest_runtest_logfinish,
+    pytest_timeout_set_timer,
+    pytest_unconfigure,
+)
 from support.nodes import through_gateway
 from support.ports import own_ports
 from support.skips import (  # noqa: F401 (hooks)

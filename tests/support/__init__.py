@@ -8,5 +8,5 @@
 - `external` runs other people's programs, `releases` records our earlier ones, and `wire_vectors` checks the codecs.
 
 `avro_schemas` and `json_schemas` write schemas. Tests of every kind use `waiting`, `ports`, `seeds`, `skips` and
-`systems`.
+`systems`. `background_errors` and `hangs` watch every test.
 """
