@@ -16,6 +16,8 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
+from benchmarks import watched_consumer
+
 CHART = Path(__file__).parents[1] / "deploy" / "helm"
 HAS_KUBERNETES = "IN_TEST_KUBERNETES" in os.environ
 NO_KUBERNETES = "needs its own Kubernetes: run it through .ci/with-kubernetes"
@@ -123,12 +125,11 @@ class Traffic:
         assert producer.flush(60) == 0
 
     def consume(self) -> None:
-        consumer = Consumer(self._options | {"group.id": "counter", "auto.offset.reset": "earliest"})
-        consumer.subscribe(["numbers"])
-        while not self.is_over.is_set():
-            if (record := consumer.poll(0.1)) is not None and not record.error():
-                self.consumed_s.setdefault(int(record.value() or b""), time.monotonic())
-        consumer.close()
+        def received(value: bytes) -> None:
+            self.consumed_s.setdefault(int(value), time.monotonic())
+
+        options = self._options | {"group.id": "counter", "auto.offset.reset": "earliest"}
+        watched_consumer.consume(options, "numbers", received, self.is_over)
 
     def wait_for_progress(self) -> int:
         """Wait until all records so far, and a new one in each partition, have been consumed. Returns their count."""
