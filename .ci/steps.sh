@@ -35,17 +35,21 @@ step() {
 }
 
 # start FUNCTION    Runs a step in the background.
-# finish FUNCTION   Waits for that step, prints its output, and fails if the step failed.
+# finish FUNCTION   Waits for that step, prints its output as it comes, and fails if the step failed.
 declare -A pids
 start() {
+  touch "$tools/$1.log"
   step "$1" >"$tools/$1.log" 2>&1 &
   pids[$1]=$!
 }
 finish() {
-  local status=0
-  wait "${pids[$1]}" || status=$?
-  cat "$tools/$1.log"
-  return "$status"
+  # Once a step has ended, its process id may belong to another process.
+  if grep -qx "${pids[$1]}" <<<"$(jobs -pr)"; then
+    tail -n +1 --follow --sleep-interval 0.2 --pid "${pids[$1]}" "$tools/$1.log"
+  else
+    cat "$tools/$1.log"
+  fi
+  wait "${pids[$1]}"
 }
 
 # from_conda FOLDER PACKAGES...   If the packages can't be installed, it says why and fails.
