@@ -71,6 +71,14 @@ def credentials(release: Release) -> dict[str, str]:
     }
 
 
+def dns_is_current(release: Release, service: str) -> bool:
+    """For a Service that was made again, DNS may remember its old address, or that it had none."""
+    address = release.kubectl("get", "service", service, "-o", "jsonpath={.spec.clusterIP}")
+    answer = subprocess.run(["getent", "hosts", f"{service}.{release.namespace}.svc"], capture_output=True, text=True)
+    print(f"{service} is at {address}, and DNS says: {answer.stdout.strip()}")
+    return address in answer.stdout.split()
+
+
 def break_pod_0(release: Release) -> None:
     """Its container keeps failing, because this image has no broker."""
     release.kubectl("set", "image", "pod/walrusmq-0", "walrusmq=localhost/pause:1")
@@ -147,8 +155,7 @@ def test_the_advice_in_each_refusal_works(release: Release) -> None:
     release.run("helm", "uninstall", release.name)
     wait_for(lambda: not release.kubectl("get", "pods", "-l", "app.kubernetes.io/component=broker"))
     install(release)
-    hosts = [f"walrusmq-{each}-broker.{release.namespace}.svc" for each in range(3)]
-    wait_for(lambda: subprocess.call(["getent", "hosts", *hosts]) == 0)  # DNS remembers that the Services were gone
+    wait_for(lambda: all(dns_is_current(release, f"walrusmq-{each}-broker") for each in range(3)))
     assert release.walrusmq("consume", "kept") == "hello\n"
 
 
