@@ -25,6 +25,7 @@ class FramedConnection(asyncio.BufferedProtocol):
     """A TCP connection. Subclasses handle the frames. Everything runs on the event loop's thread."""
 
     def __init__(self, max_frame_bytes: int, counters: TransportCounters) -> None:
+        self.peer_host = "?"
         self.peer_address = "?"
         #: Whether the connection was ever established.
         self.is_connected = False
@@ -57,8 +58,8 @@ class FramedConnection(asyncio.BufferedProtocol):
         transport = cast(asyncio.Transport, transport)
         self._transport = transport
         self.is_connected = True
-        host, port, *_ = transport.get_extra_info("peername") or ("?", 0)
-        self.peer_address = address_text(host, port)
+        self.peer_host, port, *_ = transport.get_extra_info("peername") or ("?", 0)
+        self.peer_address = address_text(self.peer_host, port)
         keep_alive(
             transport.get_extra_info("socket"),
             idle_s=KEEPALIVE_IDLE_S,

@@ -16,7 +16,7 @@ from typing import Protocol
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import ConnectTimedOut, NotJoined, PortClosed, TransportError
 from walrusmq.protocol.messages.internal import Purpose
-from walrusmq.runtime.network.address import Address
+from walrusmq.runtime.network.address import Address, is_ip_address
 from walrusmq.runtime.system import system
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.work.tasks import start_task
@@ -144,7 +144,7 @@ class Link:
                 if self._went_silent and self.purpose is Purpose.STREAM:
                     await connection.check_large_packets()
 
-                self.last_address = address
+                self.last_address = self._reached_at(address, connection)
                 self._announced_was_tried = not is_announced  # try the last working address first
                 await self._be_connected(connection)
                 self._forget_claim()
@@ -160,6 +160,12 @@ class Link:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(self._backoff.advance_s(), max_wait_ms / 1000)):
                     await self._wake.wait()
+
+    def _reached_at(self, dialed: Address, connection: DialedConnection) -> Address:
+        """Replace a name from ``join`` with its IP address, for comparisons with the stored one and with lookups."""
+        if is_ip_address(dialed.host) or not is_ip_address(self.address.host):
+            return dialed
+        return Address(connection.peer_host, dialed.port)
 
     def _forget_claim(self) -> None:
         if self.is_named:

@@ -329,6 +329,28 @@ async def test_two_moved_nodes_reconnect_when_one_asks_the_other_to_join() -> No
     await stop_all([one, other])
 
 
+@pytest.mark.parametrize("stored_host", ["127.0.0.1", "localhost"])
+async def test_a_node_found_by_a_name_in_join_is_reported_at_its_ip_address_unless_the_log_has_a_name(
+    stored_host: str,
+) -> None:
+    """A peer's name is accepted only if it resolves to the reported host."""
+    one, other = await cluster(2)
+    nowhere = await moved(one, other)
+    elsewhere = await moved(other, one)
+    one.meet({2: nowhere})
+    other.meet({1: Address(stored_host, elsewhere.port)})
+    await until(lambda: has_failed_to_dial(one, 2) and has_failed_to_dial(other, 1))
+
+    one.transport.set_peers({})  # or its own hellos would announce its IP address
+    one.answer = lambda request, peer: JoinClusterResponse()
+    seed = Address("localhost", one.address.port)
+    await other.transport.ask(seed, JoinClusterRequest(node_id=2, start_id=bytes(16)), 10_000)
+    await until(lambda: other.transport.is_up(1))
+
+    assert other.transport.connected_at(1) == Address(stored_host, one.address.port)
+    await stop_all([one, other])
+
+
 @pytest.mark.parametrize(("reasons", "told", "is_expected"), [(2, 2, True), (1000, MAX_REASONS, True), (2, 0, False)])
 async def test_each_dial_failure_reason_is_logged_once_and_only_if_the_node_should_be_up(
     reasons: int, told: int, is_expected: bool, caplog: pytest.LogCaptureFixture
