@@ -24,10 +24,10 @@ async def served(release, folder):
 
 
 def test_each_release_in_the_manual_has_its_records():
-    """The interface of 0.2.0 includes that of 0.1.0, and clusters have had replicas since 0.3.0."""
+    """Clusters have had replicas since 0.3.0."""
     commits = released_commits()
     assert set(commits) <= set(NAMES)
-    assert set(commits[1:]) == {path.stem for path in RELEASES.glob("interfaces/*.json")}
+    assert commits[-1:] == [path.stem for path in RELEASES.glob("interfaces/*.json")]
     assert set(commits[2:]) == {path.stem for path in RELEASES.glob("clusters/*.json")}
 
 

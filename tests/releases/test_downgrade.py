@@ -34,7 +34,8 @@ raise SystemExit(main())
 @pytest.mark.parametrize(
     ("release", "held_level"),
     [
-        ("5e0072b6", NEWEST_LEVEL),
+        ("db07ba95", NEWEST_LEVEL),
+        pytest.param("5e0072b6", NEWEST_LEVEL, marks=pytest.mark.soak),
         pytest.param("ba6d1c81", NEWEST_LEVEL, marks=pytest.mark.soak),
         pytest.param("a74af07f", NEWEST_LEVEL, marks=pytest.mark.soak),
         pytest.param("f0ada5cd", 9, marks=pytest.mark.soak),

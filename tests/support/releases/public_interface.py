@@ -75,13 +75,13 @@ def listing(root: Path) -> dict[str, Any]:
     return dict(sorted([*_python(), *commands, *_node(), *_installation(root)]))
 
 
-def breaks(released: dict[str, Any], now: dict[str, Any]) -> list[str]:
-    """The removals and incompatible changes. Additions don't count."""
-    return [
-        f"{name}: was {old}, is {now.get(name, 'gone')}"
+def breaks(released: dict[str, Any], now: dict[str, Any]) -> dict[str, str]:
+    """The removals and incompatible changes, by name. Additions don't count."""
+    return {
+        name: f"was {old}, is {now.get(name, 'gone')}"
         for name, old in released.items()
         if name not in now or not _is_kept(old, now[name])
-    ]
+    }
 
 
 def _is_kept(old: Any, new: Any) -> bool:

@@ -26,8 +26,9 @@ from support.nodes.embedded import Wire, create_topic
 from support.processes import frequent_snapshots
 from support.processes.broker_process import BrokerProcess
 from support.releases import released_cluster
-from support.releases.released_folders import BROKER, RELEASES, TOPIC, cluster_settings, contents, when_ready
+from support.releases.released_folders import BREAKS, BROKER, RELEASES, TOPIC, cluster_settings, contents, when_ready
 from support.waiting import PATIENCE_S, eventually
+from support.wire.placing import placed
 from support.wire.producing import put_batch
 from support.wire.reading import only_partition, read_compacted
 
@@ -59,6 +60,16 @@ STORE_URL = "file:///proc/self/cwd/store"
 """The metadata has this URL, which must not name a folder of this machine. So each node has a link to the store."""
 SEALING = 4
 """A batch of so many records seals a small segment at once."""
+PLACED_BATCHES = (
+    (0, 3, 0, 2),
+    (3, 4),
+    (4, 5),
+    (5, 9, 7),
+    (9, 2**31),
+    (2**31, 2**31 + 1, 2**31),
+    (2**31 + 1, 2**31 + 2),
+)
+"""The first offset of each, its end, and its records' offsets."""
 
 
 def install(commit: str, scratch: Path, extras: str = "codecs") -> Path:
@@ -135,6 +146,10 @@ async def fill(wire: Wire, half: str) -> dict[str, Any]:
         while len(await read_compacted(wire, compacted)) > 5:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
 
+    await create_topic(wire, f"placed-{half}", retention_ms="-1", **SMALL_SEGMENTS)
+    for first, end, *offsets in PLACED_BATCHES:
+        await put_batch(wire, placed(first, end, *offsets), f"placed-{half}")
+
     await create_topic(wire, ordered, **SMALL_SEGMENTS)
     given = await when_ready(wire, InitProducerIdRequest(transactional_id=None), 4)
     for sequence, count in ((0, SEALING), (SEALING, 1)):
@@ -175,7 +190,10 @@ def pack(release: str, folders: dict[str, Path], expected: dict[str, Any]) -> No
 def record_interface(release: str, python: Path, scratch: Path) -> dict[str, Any]:
     program = Path(__file__).with_name("public_interface.py")
     listing = subprocess.check_output([python, program], cwd=scratch / "sources")
+    for earlier in RELEASES.glob("interfaces/*.json"):
+        earlier.unlink()
     (RELEASES / "interfaces" / f"{release}.json").write_bytes(listing)
+    BREAKS.write_text(BREAKS.read_text().partition("\n\n")[0] + "\n")
     return json.loads(listing)
 
 

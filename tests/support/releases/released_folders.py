@@ -1,7 +1,7 @@
 """The data folders in ``tests/data/releases``, and everything that a client can read from a node.
 
 ``NAME.tar.gz`` has the folders of one release. ``NAME.json`` has what that release served from them, and when.
-``clusters/`` has the same for three nodes and their object store, and ``interfaces/`` has the public interfaces.
+``clusters/`` has the same for three nodes and their object store. ``interfaces/`` has the last release's interface.
 ``before-clusters`` comes from the last version without clusters, and has formats that no release writes.
 """
 
@@ -35,6 +35,7 @@ from walrusmq.segments.restarts.folder_use import USE_FILE
 from walrusmq.segments.stamps import STAMP_FILE, stamp
 
 RELEASES = Path(__file__).parents[2] / "data" / "releases"
+BREAKS = Path(__file__).parents[2] / "releases" / "breaks.toml"
 TOPIC, BROKER = 2, 4
 EARLIEST = -2
 #: The sources of configs that were set at run time: for a topic, for one node, and for all nodes.
