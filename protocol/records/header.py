@@ -116,6 +116,11 @@ class BatchHeader(NamedTuple):
         return self.producer_id >= 0 and self.base_sequence >= 0
 
     @property
+    def has_records(self) -> bool:
+        """Whether it has records or ends a transaction. A `gap_marker` only stands for offsets that have neither."""
+        return self.record_count > 0 and not (self.is_control and self.producer_id < 0)
+
+    @property
     def codec(self) -> int:
         """0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd; 5 to 7 are undefined."""
         return self.attributes & CODEC_MASK

@@ -10,7 +10,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import InvalidRecord
-from walrusmq.protocol.records.batch import RecordBatch, decode_batch
+from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, RecordBatch, decode_batch, encode_batch
 from walrusmq.protocol.records.header import (
     CONTROL,
     HEADER_BYTES,
@@ -26,6 +26,8 @@ from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES
 ABORT = 0
 COMMIT = 1
 NO_NUMBER = -1
+MAX_GAP_MARKER_OFFSETS = 2**31 - 1
+"""The most offsets that a batch can cover, if a client counts them in 32 bits."""
 
 _KEY = Struct(">hh")
 """The version, and ABORT or COMMIT."""
@@ -58,6 +60,15 @@ def encode_marker(marker: Marker, now_ms: int) -> bytes:
     batch += _RECORD.pack(_RECORD_LENGTH, _KEY_LENGTH, 0, COMMIT if is_commit else ABORT, _VALUE_LENGTH, 0, number)
     seal_checksum(memoryview(batch))
     return bytes(batch)
+
+
+def gap_marker(offset: int, end_offset: int, leader_epoch: int) -> bytes:
+    """A marker at `offset` that belongs to no producer, in a batch that reaches `end_offset`.
+
+    It moves a consumer past offsets that have no records. It is only sent, and never stored.
+    """
+    record = Record(offset, NO_TIMESTAMP, _KEY.pack(0, COMMIT), _VALUE.pack(0, NO_NUMBER))
+    return encode_batch([record], leader_epoch=leader_epoch, flags=CONTROL, last_offset=end_offset - 1)
 
 
 def read_marker(batch: bytes | bytearray | memoryview) -> Marker:

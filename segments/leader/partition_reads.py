@@ -149,7 +149,7 @@ def read_on(
     if not following:
         return first
 
-    parts = [_read_region(partition, records)]
+    parts = [read_region(partition, records)]
     aborts = first.aborts
     if parse_header(parts[0]).base_offset >= segment.end_offset:  # that segment was skipped, and the next has its size
         return first._replace(records=parts[0])
@@ -162,7 +162,7 @@ def read_on(
                 more = CommittedRead(
                     read_records(partition, segment.first_offset, segment.size_bytes, minimum_one=False)
                 )
-            data = b"" if more.records is None else _read_region(partition, more.records)
+            data = b"" if more.records is None else read_region(partition, more.records)
         except KafkaStorageError:
             break
 
@@ -175,17 +175,31 @@ def read_on(
     return CommittedRead(b"".join(parts), aborts)
 
 
-def _read_region(partition: ReadablePartition, records: FileRegion | bytes) -> bytes:
-    """Read and unpin a region. Raises KafkaStorageError."""
-    if isinstance(records, bytes):
-        return records
-    try:
-        data = read_exactly(partition.resources.files, records.handle.fd, records.size, records.position)
-    except OSError as error:
-        raise KafkaStorageError(f"{partition} can't be read: {error}") from error
-    finally:
+def release(records: FileRegion | bytes) -> None:
+    """Unpin the file of records that won't be sent."""
+    if isinstance(records, FileRegion):
         records.handle.unpin()
-    if len(data) < records.size:
+
+
+def read_region(partition: ReadablePartition, records: FileRegion | bytes) -> bytes:
+    """Read and unpin a region. Raises KafkaStorageError."""
+    try:
+        return bytes_of(partition, records, 0, len(records))
+    finally:
+        release(records)
+
+
+def bytes_of(partition: ReadablePartition, records: FileRegion | bytes, start: int, size: int) -> bytes:
+    """Read a part of a region. Raises KafkaStorageError."""
+    if isinstance(records, bytes):
+        data = records[start : start + size]
+    else:
+        try:
+            data = read_exactly(partition.resources.files, records.handle.fd, size, records.position + start)
+        except OSError as error:
+            raise KafkaStorageError(f"{partition} can't be read: {error}") from error
+
+    if len(data) < size:
         raise KafkaStorageError(f"a log of {partition} has lost bytes")
     return data
 
@@ -275,6 +289,7 @@ def _read_open(partition: ReadablePartition, offset: int, max_bytes: int, minimu
     start = ends.get(offset)
     first_read = index.lookup(offset)[0] if start is None else offset  # a search reads the headers before the offset
     is_fresh = partition.fresh_offsets.is_fresh(first_read, partition.high_watermark, resources.clock.monotonic())
+    is_fresh = is_fresh and offset >= log.plain_offset  # the budget also limits the search for empty batches
     if not is_fresh:
         max_bytes = resources.verifier.allowance(max_bytes, minimum_one)
     elif minimum_one:

@@ -55,6 +55,7 @@ class OpenLog:
         "indexes",
         "is_corrupt",
         "is_rewound",
+        "plain_offset",
         "position",
         "recent",
         "segment",
@@ -86,6 +87,8 @@ class OpenLog:
         """The offset that the next batch gets."""
         self.position = 0
         """Where the next batch goes."""
+        self.plain_offset = segment.first_offset
+        """From this offset on, each batch is known to have records."""
         self.unused_offsets = 0
         """How many offsets placed batches have left without a record since this log was opened. Metrics omit them."""
         self.unsynced_unused = 0
@@ -139,7 +142,7 @@ class OpenLog:
 
     def resume(self, point: RecoveryPoint) -> None:
         """Resume at `point`, up to which the log was synced."""
-        self.end_offset = self.synced_offset = self.flush_offset = point.end_offset
+        self.end_offset = self.synced_offset = self.flush_offset = self.plain_offset = point.end_offset
         self.position = self.synced_position = self.checkpoint_position = point.position
         self.started_ms = point.started_ms
         self.indexes.max_timestamp = self.synced_max_timestamp = point.max_timestamp
@@ -156,7 +159,7 @@ class OpenLog:
         For example, a crash may lose unsynced records, so that the log ends before the partition's log start offset.
         """
         if offset > self.end_offset:
-            self.end_offset = self.synced_offset = self.flush_offset = offset
+            self.end_offset = self.synced_offset = self.flush_offset = self.plain_offset = offset
 
     def place(self) -> LogPlace:
         """Describe the offsets and the epoch that `scan_log` should expect in this log."""
@@ -245,6 +248,8 @@ class OpenLog:
         unused = header.last_offset_delta + 1 - header.record_count
         self.unused_offsets += unused
         self.unsynced_unused += unused
+        if not header.record_count:
+            self.plain_offset = self.end_offset
 
     def sync(self, fd: int) -> None:
         """Sync the file, unless a sync has failed before. Runs on a thread. Raises OSError, and sets `sync_error`.

@@ -492,7 +492,7 @@ class LogRecovery:
                 log.transactions.observe(header, marker)
                 self._producers.observe(header, self._now_ms, marker)
                 log.position = position + header.size_bytes
-                log.end_offset = header.last_offset + 1
+                log.end_offset = log.plain_offset = header.last_offset + 1
         except CorruptLog as corruption:
             recovery.cut_reason = corruption.reason
             recovery.cut_bytes = end - log.position

@@ -83,6 +83,10 @@ class ReadVerifier:
             self.begin_response()
         return max(0, min(max_bytes, self._left_bytes))
 
+    def charge_batches(self, batches: int) -> None:
+        """Take other work on so many of a response's batches out of its budget."""
+        self._left_bytes -= batches * BATCH_COST_BYTES
+
     def verify_region(
         self, region: FileRegion | None, index: OffsetIndex, place: LogPlace, when_ready: Callable[[], None]
     ) -> FileRegion | None:

@@ -34,12 +34,14 @@ from walrusmq.protocol.messages.fetch import (
 from walrusmq.protocol.packed import EncodedElement
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.follower.consumer_reads import FollowedPartition
+from walrusmq.segments.leader.consumer_batches import read_for_consumer
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
-from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_on, read_records
-from walrusmq.segments.reads.committed_reads import NOTHING_READ, CommittedRead
+from walrusmq.segments.reads.committed_reads import NOTHING_READ
 from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 READ_COMMITTED = 1
+#: kafka-go's Reader hands markers to the application like records. So does kafka-python 2.0, with an older version.
+LAST_VERSION_OF_KAFKA_GO = 10
 #: A follower never sends these errors. Some clients would reset their position, or keep asking a damaged replica.
 LEFT_TO_LEADER = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.KAFKA_STORAGE_ERROR)
 #: How many encoded answers for the end of a partition are kept, so that its consumers share them.
@@ -330,7 +332,15 @@ class FetchReader:
 
         found = NOTHING_READ
         if left_bytes > 0 or minimum_one:
-            found = self._read_visible(partition, offset, min(wanted.max_bytes, left_bytes), minimum_one)
+            found, wanted.gap = read_for_consumer(
+                partition,
+                offset,
+                min(wanted.max_bytes, left_bytes),
+                minimum_one,
+                is_committed_only=self._is_committed_only,
+                known_gap=wanted.gap,
+                may_show_markers=self._context.api_version <= LAST_VERSION_OF_KAFKA_GO,
+            )
         region, aborts, is_all = found
 
         _report_offsets(partition, data)
@@ -346,20 +356,6 @@ class FetchReader:
             return False
         is_sealed = offset < partition.log.segment.first_offset
         return isinstance(region, bytes) or is_sealed or region.position + region.size < partition.high_position
-
-    def _read_visible(
-        self, partition: ReadablePartition, offset: int, max_bytes: int, minimum_one: bool
-    ) -> CommittedRead:
-        """Read what the client's isolation level lets it see. A read of a sealed segment goes on in the next ones."""
-        must_filter = self._is_committed_only and may_have_uncommitted(partition, offset, partition.last_stable_offset)
-        if must_filter:
-            found = read_committed(partition, offset, max_bytes, minimum_one)
-        else:
-            found = CommittedRead(read_records(partition, offset, max_bytes, minimum_one))
-
-        if offset < partition.log.segment.first_offset:
-            return read_on(partition, found, offset, max_bytes, is_committed_only=must_filter)
-        return found
 
     @staticmethod
     def _diverges(partition: ReadablePartition, wanted: WantedPartition, data: PartitionData) -> bool:

@@ -24,6 +24,7 @@ from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer, batches
 
 if TYPE_CHECKING:
     from walrusmq.protocol.messages.fetch import FetchPartition, FetchTopic
+    from walrusmq.segments.leader.consumer_batches import Gap
     from walrusmq.segments.reads.readable_partition import ReadablePartition
 
 #: The first version of Fetch that names topics by id (KIP-516).
@@ -65,6 +66,8 @@ class WantedPartition:
     """How many bytes after ``position`` a waiting fetch has counted towards its ``min_bytes``."""
     stable_offset: int | None = None
     """The last stable offset as last seen, if an open transaction holds back a read_committed consumer."""
+    gap: Gap | None = None
+    """The offsets without records that the last read has passed over."""
 
 
 class Subscription:

@@ -50,7 +50,7 @@ async def offsets_in(wire: Wire, end: int) -> list[int]:
         data = only_partition(await wire.ask(fetch("t", position, max_wait_ms=1000), 12))
         assert not data.error_code
         for batch in decode_batches(data.records):
-            found += [record.offset for record in batch.records]
+            found += [record.offset for record in batch.records if batch.header.has_records]
             position = batch.header.last_offset + 1
     return found
 

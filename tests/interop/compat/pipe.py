@@ -132,5 +132,9 @@ def consume_with_kcat() -> None:
     os.execlp("kcat", "kcat", "-b", bootstrap, "-u", "-q", "-Xauto.offset.reset=earliest", "-G", topic, topic)
 
 
-if (running := globals()[f"{mode}_with_{client.replace('-', '_')}"]()) is not None:
+if mode == "follow":
+    import follow
+
+    follow.main(bootstrap, topic, client)
+elif (running := globals()[f"{mode}_with_{client.replace('-', '_')}"]()) is not None:
     asyncio.run(running)

@@ -5,7 +5,7 @@ home=$1
 shift
 set -- -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+IgnoreUnrecognizedVMOptions -Xlog:disable -cp "$home/libs/*" Compat "$@"
 [ ! -e "$home/classes.jsa" ] || exec java -XX:SharedArchiveFile="$home/classes.jsa" "$@"
-case " $* " in *" consume "*) exec java "$@" ;; esac # it is killed, so it would save nothing
+case " $* " in *" consume "* | *" follow "*) exec java "$@" ;; esac # it is killed, so it would save nothing
 mkdir "$home/first-run" 2>/dev/null || exec java "$@"
 java -XX:ArchiveClassesAtExit="$home/first-run/classes.jsa" "$@" || exit
 [ ! -e "$home/first-run/classes.jsa" ] || mv "$home/first-run/classes.jsa" "$home"

@@ -41,6 +41,22 @@ const PROGRAMS = {
     await consumer.run({ eachMessage: async ({ message }) => show(message.value) })
   },
 
+  /** See compat/follow.py. */
+  async 'follow kafkajs'() {
+    const kafka = await kafkajs()
+    for (const cursor of topic.split(',')) {
+      const [name, offset, isolation] = cursor.split(':')
+      const groupId = `${bootstrap}/${cursor}`
+      const consumer = kafka.consumer({ groupId, readUncommitted: isolation === 'read_uncommitted' })
+      await consumer.connect()
+      await consumer.subscribe({ topic: name, fromBeginning: true })
+
+      const print = async ({ message }) => console.log(cursor, message.offset, message.value?.toString('hex') ?? '')
+      consumer.on(consumer.events.GROUP_JOIN, () => consumer.seek({ topic: name, partition: 0, offset }))
+      await consumer.run({ autoCommit: false, eachMessage: print })
+    }
+  },
+
   async 'produce @platformatic/kafka'() {
     const { Producer } = await import('@platformatic/kafka')
     const producer = new Producer({ clientId: 'pipe', bootstrapBrokers: [bootstrap] })

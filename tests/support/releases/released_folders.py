@@ -112,7 +112,7 @@ async def _partition(wire: Wire, topic: str, index: int) -> tuple[dict[str, Any]
                 f"{each.offset} at {each.timestamp}: {each.key!r} = {each.value!r} {list(each.headers)}, codec "
                 f"{int(header.codec)}, producer {header.producer_id}, epoch {header.partition_leader_epoch}"
                 for each in batch.records
-                if each.offset >= offset
+                if each.offset >= offset and header.has_records
             ]
         offset = batches[-1].header.last_offset + 1
     return {"start": start, "records": records}, sorted(epochs)

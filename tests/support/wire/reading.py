@@ -66,6 +66,12 @@ async def read_compacted(
         if not batches:
             assert offset == data.high_watermark, f"nothing at {offset} below {data.high_watermark}"
             return found
-        found += [record for batch in batches for record in batch.records if record.offset >= offset]
+        found += [
+            record
+            for batch in batches
+            if batch.header.has_records
+            for record in batch.records
+            if record.offset >= offset
+        ]
         assert batches[-1].header.last_offset >= offset, "what comes lies before what was asked for"
         offset = batches[-1].header.last_offset + 1

@@ -278,7 +278,7 @@ class PlacingCopy(PartitionCopy):
         async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
             if header.base_sequence == PLACED:
                 own_end = header.last_offset + 1
-            elif header.record_count:
+            elif header.has_records:
                 raise self._foreign(header.base_offset)
 
         # A run checks the target before it goes on after other batches. So only those after its last are in doubt.

@@ -177,9 +177,8 @@ class PartitionCopy:
         expected = start
 
         async for header, batch in self._source.batches(self.where, self._topic.source_id, start, end, READ_COMMITTED):
-            self._has_missed_offsets |= header.base_offset > expected or (
-                batch is not None and header.record_count <= header.last_offset - header.base_offset
-            )
+            lacks_records = batch is not None and header.record_count <= header.last_offset - header.base_offset
+            self._has_missed_offsets |= header.base_offset > expected or lacks_records or not header.has_records
             expected = header.last_offset + 1
             if batch is None:
                 continue
@@ -359,7 +358,7 @@ class PartitionCopy:
         async for header, _ in self._target.batches(self.where, self._topic.target_id, unseen, end, READ_UNCOMMITTED):
             if header.producer_id == self._waypoint.producer_id:
                 await self._count(header)
-            elif header.record_count:
+            elif header.has_records:
                 raise self._foreign(header.base_offset)
 
         if (

@@ -139,5 +139,8 @@ func main() {
 		"consume sarama":   consumeWithSarama,
 		"produce kafka-go": produceWithKafkaGo,
 		"consume kafka-go": consumeWithKafkaGo,
+		"follow franz-go":  following(followWithFranz),
+		"follow sarama":    following(followWithSarama),
+		"follow kafka-go":  following(followWithKafkaGo),
 	}[os.Args[2]+" "+os.Args[4]](os.Args[1], os.Args[3])
 }

@@ -53,6 +53,12 @@ public final class Compat {
             }
             return;
         }
+        if (arguments.length == 4 && arguments[1].equals("follow")) {
+            for (String cursor : arguments[2].split(",")) {
+                new Thread(() -> Pipe.follow(arguments[0], cursor)).start();
+            }
+            return;
+        }
         boolean reads = arguments.length == 4 && arguments[1].equals("read");
         if (!reads && (arguments.length != 2 || !FEATURES.containsKey(arguments[1]))) {
             System.err.println("usage: PROGRAM BOOTSTRAP " + FEATURES.keySet());

@@ -2,11 +2,14 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -40,6 +43,25 @@ final class Pipe {
         consumer.subscribe(List.of(topic));
         while (true) {
             consumer.poll(Duration.ofSeconds(1)).forEach(record -> System.out.println(record.value()));
+        }
+    }
+
+    /** See {@code compat/follow.py}. */
+    static void follow(String bootstrap, String cursor) {
+        String[] parts = cursor.split(":");
+        TopicPartition partition = new TopicPartition(parts[0], 0);
+        Map<String, Object> settings =
+                Map.of("bootstrap.servers", bootstrap, "isolation.level", parts[2], "enable.auto.commit", false);
+        var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        consumer.assign(List.of(partition));
+        consumer.seek(partition, Long.parseLong(parts[1]));
+
+        while (true) {
+            for (var record : consumer.poll(Duration.ofSeconds(1))) {
+                String value = record.value() == null ? "" : HexFormat.of().formatHex(record.value());
+                System.out.println(cursor + " " + record.offset() + " " + value);
+            }
+            System.out.println(cursor + " at " + consumer.position(partition));
         }
     }
 }
