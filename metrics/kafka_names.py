@@ -95,7 +95,7 @@ GROUP_LAG_SECONDS = Metric(
 GROUP_LAG_UNKNOWN = Metric(
     "walrus_consumergroup_unknown_lag_partitions",
     Kind.GAUGE,
-    "Partitions with records that a running group subscribes to, but has committed no offset in.",
+    "Partitions of a group's topic that have records but no committed offset, or have no leader.",
     _GROUP_TOPIC,
 )
 GROUP_MEMBERS = Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group.", ("consumergroup",))

@@ -171,6 +171,11 @@ class ClusterActivity:
         reported = self._ends.get(topic.id, {}).get(index)
         return first_offset if reported is None else max(first_offset, reported.high_watermark)
 
+    def knows_end(self, topic: TopicImage, index: int) -> bool:
+        """Whether a partition has a leader that has reported. Otherwise it may end beyond its `high_watermark`."""
+        partition = topic.partitions[index]
+        return self._image.has_leader(partition) and partition.open.leader in self.nodes
+
     def get_hidden_offsets(self, topic: TopicImage, index: int) -> Gaps:
         """Return the offset ranges of transaction markers and aborted records near a partition's end."""
         found = self.transactional.get((topic.id, index))

@@ -148,7 +148,7 @@ class KafkaMetrics:
             health = self._replicas.of_open(partition, log_config)
 
             # rate() would mistake a low estimate for a reset.
-            if health.has_leader and opened.leader in self._activity.nodes:
+            if self._activity.knows_end(topic, index):
                 self._add(kafka_names.CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(kafka_names.OLDEST_OFFSET, labels, partition.log_start_offset)
 

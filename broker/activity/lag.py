@@ -33,10 +33,11 @@ MAX_TIMED_PARTITIONS = 32
 """Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
 MAX_TIMED_RECORDS = 10_000
 """The limit on reads for all groups together."""
+UNLOGGED_FIELDS = ("trend", "waiting", "uncommitted")
 
 
 class OffsetSample(NamedTuple):
-    """A group's committed offsets in a topic, by partition. None stands for a subscribed partition without one."""
+    """A group's committed offsets in all partitions of a topic. None stands for a partition without one."""
 
     topic: TopicImage
     offsets: dict[int, int | None]
@@ -45,7 +46,6 @@ class OffsetSample(NamedTuple):
 def readings(group: GroupActivity, image: ClusterImage) -> Iterator[OffsetSample]:
     """The existing topics that a group has offsets in, or subscribes to."""
     committed = {offsets.topic: offsets for offsets in group.committed}
-    subscribed = set(group.subscribed)
 
     for name in dict.fromkeys([*committed, *group.subscribed]):
         topic = image.topics_by_name.get(name)
@@ -53,7 +53,7 @@ def readings(group: GroupActivity, image: ClusterImage) -> Iterator[OffsetSample
             continue
 
         indexes = range(len(topic.partitions))
-        offsets: dict[int, int | None] = dict.fromkeys(indexes) if name in subscribed else {}
+        offsets: dict[int, int | None] = dict.fromkeys(indexes)
         if name in committed:
             pairs = zip(committed[name].indexes, committed[name].offsets, strict=True)
             offsets.update((index, offset) for index, offset in pairs if index in indexes)
@@ -63,6 +63,11 @@ def readings(group: GroupActivity, image: ClusterImage) -> Iterator[OffsetSample
 
 def partition_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
     """How many records a group has yet to read in a partition, or None if that is unknown."""
+    return _least_lag(committed, topic, index, activity) if activity.knows_end(topic, index) else None
+
+
+def _least_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
+    """The lag up to the last end that is known."""
     partition = topic.partitions[index]
     span = unread_span(committed, start=partition.log_start_offset, end=activity.high_watermark(topic, index))
     if span is None:
@@ -135,7 +140,7 @@ class LagWatch:
 
         if key not in self._behind and lag.seconds >= BEHIND_S and has_room:
             self._behind.add(key)
-            measured = {name: value for name, value in lag._asdict().items() if name not in ("trend", "waiting")}
+            measured = {name: value for name, value in lag._asdict().items() if name not in UNLOGGED_FIELDS}
             logger.warning("%s.", behind(lag).what, extra=measured)
         elif key in self._behind and lag.seconds < CAUGHT_UP_S:
             self._behind.remove(key)
@@ -159,10 +164,13 @@ def _count(
     topic = reading.topic
     lags = []
     lagging = []
+    uncommitted = []
     for index, offset in reading.offsets.items():
-        records = partition_lag(offset, topic, index, activity)
-        lags.append(records)
-        if records and offset is not None:
+        records = _least_lag(offset, topic, index, activity)
+        lags.append(records if activity.knows_end(topic, index) else None)
+        if records is None:
+            uncommitted.append(index)
+        elif records and offset is not None:
             lagging.append((records, index, offset))
         yield
 
@@ -172,6 +180,8 @@ def _count(
         return lag._replace(is_dropped=True), []
     if total == 0:
         return lag._replace(seconds=0.0), []
+    if any(offset is not None for offset in reading.offsets.values()):
+        lag = lag._replace(uncommitted=tuple(uncommitted))
 
     timed = nlargest(MAX_TIMED_PARTITIONS, lagging)
     places = [next_record(offset, topic, index, activity) for _, index, offset in timed]

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 MAX_GROUPS = 1_000
 """The limit on groups in one response. Those that have been idle the longest are left out."""
 MAX_GROUP_OFFSETS = 50_000
-"""The limit on committed offsets and members in one response."""
+"""The limit on the groups' partitions and members in one response."""
 MAX_IN_FLIGHT = 5_000
 """The limit on share groups' partitions with records in flight in one response."""
 PARTITIONS_PER_STEP = 256
@@ -257,9 +257,7 @@ class OwnActivity:
             if group.group_type == "share":
                 activity.shares = await self._slicer.run(self._share_offsets(cast("ShareGroup", group)))
 
-            size = len(activity.members) + sum(len(offsets.indexes) for offsets in activity.committed)
-            size += sum(len(offsets.indexes) for offsets in activity.shares)
-            size += self._count_uncommitted(activity)
+            size = len(activity.members) + self._count_partitions(activity)
             if size <= room:
                 room -= size
                 described.groups.append(activity)
@@ -272,14 +270,14 @@ class OwnActivity:
         described.running_groups_left_out += max(0, running - MAX_GROUPS)
         described.group_shards = _covered(coordinator.shards, shards)
 
-    def _count_uncommitted(self, group: GroupActivity) -> int:
-        """Count the subscribed partitions without an offset. Their lag is worked out too, so they need room."""
-        committed = {offsets.topic: len(offsets.indexes) for offsets in group.committed}
+    def _count_partitions(self, group: GroupActivity) -> int:
+        """Count the partitions of a group's topics. Those without an offset have a lag too, so they need room."""
+        counts = dict.fromkeys(group.subscribed, 1)
+        counts |= {offsets.topic: len(offsets.indexes) for offsets in group.committed}
+        counts |= {offsets.topic: len(offsets.indexes) for offsets in group.shares}
+
         topics = self._node.image.topics_by_name
-        return sum(
-            max(0, len(topics[name].partitions) - committed.get(name, 0)) if name in topics else 1
-            for name in group.subscribed
-        )
+        return sum(max(count, len(topics[name].partitions) if name in topics else 0) for name, count in counts.items())
 
     def _share_offsets(self, group: ShareGroup) -> Steps[list[ShareOffsets]]:
         """Report a share group's start offsets, and how many later records are done.

@@ -15,7 +15,7 @@ from walrusmq.findings.applications import Lag
 from walrusmq.findings.arrivals import Arrivals
 from walrusmq.findings.stuck_groups import Backlog, Suspect, list_suspects
 from walrusmq.findings.trends import Outlook, Trend, find_trend, read_rates
-from walrusmq.protocol.messages.clients import ClientReport
+from walrusmq.protocol.messages.clients import UNMOVED_MS, ClientReport
 from walrusmq.runtime.timing.time_slicer import Steps
 
 MAX_SUSPECTS = 5_000
@@ -50,6 +50,8 @@ class Backlogs:
         self.outlooks: dict[str, Outlook] = {}
         self.keeping_up: set[tuple[str, str]] = set()
         """The moving groups and their topics in which all unread records have only just arrived."""
+        self.uncommitted: dict[tuple[str, str], list[int]] = {}
+        """By group and topic, the partitions in which records have waited for a minute without a first commit."""
 
     async def find(self, lags: Sequence[Lag]) -> None:
         """Ask the nodes for the partitions' recent ends, and judge the groups that have these lags."""
@@ -66,6 +68,7 @@ class Backlogs:
 
         await run(self._judge_suspects(suspects, unread))
         await run(self._find_trends(unread))
+        await run(self._find_uncommitted(unread))
 
     def _locate_suspects(self, running: dict[tuple[str, str], Lag]) -> Steps[list[tuple[Suspect, RecordPlace]]]:
         """Each unmoved offset at which a record waits, with that record."""
@@ -157,6 +160,14 @@ class Backlogs:
                 outlook.trends[lag.topic] = trend
             else:
                 outlook.is_partial = True
+
+    def _find_uncommitted(self, unread: list[Reading]) -> Steps[None]:
+        for lag, topic, *_ in unread:
+            for index in lag.uncommitted:
+                yield
+                arrivals = self._arrivals.get((topic.id, index), UNKNOWN)
+                if arrivals.has_waited(topic.partitions[index].log_start_offset, UNMOVED_MS):
+                    self.uncommitted.setdefault((lag.group, lag.topic), []).append(index)
 
     def _have_just_arrived(self, records: list[RecordPlace]) -> Steps[bool]:
         """Whether it is known that none of the records has waited for `BEHIND_S`."""

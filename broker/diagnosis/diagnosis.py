@@ -152,6 +152,9 @@ class Diagnosis:
 
 def _explain(lag: Lag, backlogs: Backlogs) -> Lag:
     """Add the trend, and the partitions that wait."""
+    if lag.members:  # a partition's first commit takes a few seconds
+        lag = lag._replace(uncommitted=tuple(backlogs.uncommitted.get((lag.group, lag.topic), ())))
+
     if (lag.group, lag.topic) in backlogs.keeping_up:
         return lag._replace(seconds=None)  # its records may have been old when they arrived
 

@@ -16,13 +16,15 @@ from walrusmq.metrics import catalogue
 if TYPE_CHECKING:
     from walrusmq.broker.groups.share.share_state import ShareState
     from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.metrics.counters import Reading
     from walrusmq.runtime.timing.time_slicer import Steps
 
 VERDICTS = ("gap", "accept", "release", "reject", "renew")
 """The label of each acknowledgement type, indexed by Kafka's number for it."""
 
-Stored = list[tuple[str, bytes, int, "ShareState"]]
+Stored = list[tuple[str, "TopicImage", int, "ShareState | None"]]
+"""A group's state in each partition of its topics."""
 
 
 class ShareMetrics:
@@ -46,25 +48,37 @@ class ShareMetrics:
         provide(catalogue.SHARE_FAILURES, partial(self._count, "failures"))
 
     async def refresh(self) -> None:
-        """Bring the numbers up to date. Partitions whose leaders don't answer are left out."""
-        from walrusmq.broker.metadata.offset_gaps import gaps_of  # it loads parts of the client
-
+        """Bring the numbers up to date. A backlog that is unknown has no series."""
         node = self._node
         in_flight = Counter[tuple[str, ...]]()
-        backlogs = Counter[tuple[str, ...]]()
         if node.shares.started is not None:
             async for queue in node.slicer.each(node.shares.started.each_queue()):
                 in_flight[queue.group_id, queue.topic] += queue.in_flight
         stored = await node.slicer.run(self._collect_stored_state())
-        ends = await node.share_store().ends({(topic_id, index) for _, topic_id, index, _ in stored}) if stored else {}
-        async for group_id, topic_id, index, state in node.slicer.each(stored):
-            topic = node.image.topics.get(topic_id)
-            end = ends.get((topic_id, index))
-            if topic is not None and end is not None:
-                gaps = gaps_of(topic.partitions[index], state.start_offset)
-                backlogs[group_id, topic.name] += max(state.lag(end.log_start_offset, end.high_watermark, gaps), 0)
+        self._backlogs = await self._count_backlogs(stored) if stored else Counter()
         self._in_flight = in_flight
-        self._backlogs = backlogs
+
+    async def _count_backlogs(self, stored: Stored) -> Counter[tuple[str, ...]]:
+        from walrusmq.broker.metadata.offset_gaps import gaps_of  # it loads parts of the client
+        from walrusmq.client.offsets.lag import total_lag
+
+        node = self._node
+        ends = await node.share_store().ends({(topic.id, index) for _, topic, index, _ in stored})
+
+        lags: dict[tuple[str, ...], list[int | None]] = {}
+        async for group_id, topic, index, state in node.slicer.each(stored):
+            end = ends.get((topic.id, index))
+            if end is None:
+                lag = None
+            elif state is None or state.start_offset < 0:
+                lag = 0 if end.log_start_offset >= end.high_watermark else None
+            else:
+                gaps = gaps_of(topic.partitions[index], state.start_offset)
+                lag = state.lag(end.log_start_offset, end.high_watermark, gaps)
+            lags.setdefault((group_id, topic.name), []).append(lag)
+
+        totals = {labels: total_lag(of_topic) async for labels, of_topic in node.slicer.each(lags.items())}
+        return Counter({labels: total for labels, total in totals.items() if total is not None})
 
     def _collect_stored_state(self) -> Steps[Stored]:
         coordinator = self._node.groups.started
@@ -77,7 +91,9 @@ class ShareMetrics:
             for group in list(shard.groups.values()):
                 if isinstance(group, ShareGroup):
                     for topic_id, states in list(group.states.by_topic.items()):
-                        stored += [(group.group_id, topic_id, index, state) for index, state in states.items()]
+                        if (topic := self._node.image.topics.get(topic_id)) is not None:
+                            indexes = range(len(topic.partitions))
+                            stored += [(group.group_id, topic, index, states.get(index)) for index in indexes]
                         yield
                 yield
         return stored

@@ -49,6 +49,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityResponse,
     GroupActivity,
     LongTransaction,
+    ShareOffsets,
 )
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.sockets import is_wildcard
@@ -406,11 +407,11 @@ class LivePicture:
                 **self._offsets(group),
                 **self._findings.outlook(group.group_id),
             }
-            # A share group has start offsets, counts of finished records after them, and records in flight.
             for share in group.shares:
-                if self._sees(share.topic):
-                    held = [in_flight.get((group.group_id, share.topic, index), 0) for index in share.indexes]
-                    columns = [share.indexes, share.start_offsets, share.done_counts, held]
+                if self._sees(share.topic) and (topic := self._image.topics_by_name.get(share.topic)):
+                    indexes = range(len(topic.partitions))
+                    held = [in_flight.get((group.group_id, share.topic, index), 0) for index in indexes]
+                    columns = [list(indexes), *_share_columns(share, indexes), held]
                     groups[group.group_id]["committed"][share.topic] = columns
 
         before = self._groups
@@ -465,6 +466,13 @@ class LivePicture:
                 self._is_outdated = True
             case SetConfigs():
                 self._is_outdated |= command.resource_type == ResourceType.TOPIC
+
+
+def _share_columns(share: ShareOffsets, indexes: range) -> tuple[list[int | None], list[int]]:
+    """A share group's start offsets, with null where it has none, and the counts of finished records after them."""
+    starts = dict(zip(share.indexes, share.start_offsets, strict=True))
+    done = dict(zip(share.indexes, share.done_counts, strict=True))
+    return [starts.get(index) for index in indexes], [done.get(index, 0) for index in indexes]
 
 
 def _sentence(text: str) -> str:

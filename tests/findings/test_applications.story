@@ -65,6 +65,11 @@
 | warning: group c has members, but has committed nothing in t, so its lag is unknown [that is normal if it waits for its first new record, or keeps offsets elsewhere. If it fails at one record, `walrusmq groups skip c` shows the next records, and can skip one]
 | warning: group d has members, but has committed nothing in t, so its lag is unknown [that is normal if it waits for its first new record, or keeps offsets elsewhere. If it fails at one record, `walrusmq groups skip d` shows the next records, and can skip one]
 | warning: there is 1 more such group [`walrusmq groups list` shows how far each is behind]
+>>> judge(*[Lag(name, "t", int(name == "d"), 0, uncommitted=(1, 2, 3, 4)) for name in ("a", "b", "c", "d", "walrusmq-get")])
+| remark: group d has no committed offset for the records in t-1, t-2, t-3 and 1 more, so its lag is unknown [by their auto.offset.reset, its consumers either read those records or skip them. `walrusmq groups describe d` shows each partition]
+| remark: group a has no committed offset for the records in t-1, t-2, t-3 and 1 more, so its lag is unknown [by their auto.offset.reset, its consumers either read those records or skip them. `walrusmq groups describe a` shows each partition]
+| remark: group b has no committed offset for the records in t-1, t-2, t-3 and 1 more, so its lag is unknown [by their auto.offset.reset, its consumers either read those records or skip them. `walrusmq groups describe b` shows each partition]
+| remark: there is 1 more such group [`walrusmq groups list` shows how far each is behind]
 >>> judge(*[Lag(name, "t", 1, int(name != "a"), is_dropped=True) for name in "edcba"])
 | warning: group b has unread records in t, but none of its members subscribes to that topic [if that is intended, run `walrusmq groups delete-offsets b --topic t`]
 | warning: group c has unread records in t, but none of its members subscribes to that topic [if that is intended, run `walrusmq groups delete-offsets c --topic t`]

@@ -46,7 +46,9 @@ class Lag(NamedTuple):
     is_dropped: bool = False
     """Whether the group has members, and none of them subscribes to the topic."""
     unknown_partitions: int = 0
-    """How many partitions have records, but no committed offset."""
+    """How many partitions have records, but no committed offset, or have no leader."""
+    uncommitted: tuple[int, ...] = ()
+    """The partitions with records but no committed offset, if the group has one in another partition of the topic."""
     trend: Trend | None = None
     waiting: tuple[int, ...] = ()
     """The partitions that rest while their consumer works on others."""
@@ -78,6 +80,7 @@ def about_applications(
         *stuck_groups(stuck),
         *lagging,
         *groups_without_commits(reports, unexplained),
+        *partitions_without_commits(unexplained),
         *dropped_topics(lags),
         *unchecked_groups(reports),
     ]
@@ -180,7 +183,7 @@ def behind(lag: Lag, spread: FullySpreadTopic | None = None, *, has_overload: bo
     if lag.trend is not None:
         what += f". It is {lag.trend.describe()}"
     if lag.waiting:
-        names = some_of([f"{lag.topic}-{index}" for index in lag.waiting[:MAX_NAMED]], len(lag.waiting))
+        names = _name_partitions(lag.topic, lag.waiting)
         what += f". Records wait in {names} while their consumer works on other partitions"
     if spread is not None and spread.idle:
         names = some_of([f"{member.client_id} at {member.host}" for member in spread.idle], spread.idle_count)
@@ -228,6 +231,29 @@ def groups_without_commits(reports: Sequence[ClientReport], lags: Sequence[Lag])
         for group, topic in sorted(topics.items())[:MAX_NAMED]
     ]
     return findings + _rest(len(topics) - len(findings), "such group", LIST_GROUPS)
+
+
+def partitions_without_commits(lags: Sequence[Lag]) -> list[Finding]:
+    """Report the groups that have committed in only some of a topic's partitions with records."""
+    partial = [lag for lag in lags if lag.uncommitted and lag.group not in CURSOR_COMMANDS]
+    partial.sort(key=lambda lag: (not lag.members, lag.group, lag.topic))
+
+    findings = [
+        warning(
+            f"group {lag.group} has no committed offset for the records in "
+            f"{_name_partitions(lag.topic, lag.uncommitted)}, so its lag is unknown",
+            "by their auto.offset.reset, its consumers either read those records or skip them. "
+            f"{command('groups describe', lag.group)} shows each partition",
+        )
+        for lag in partial[:MAX_NAMED]
+    ]
+    unnamed = {lag.group for lag in partial} - {lag.group for lag in partial[:MAX_NAMED]}
+    findings += _rest(len(unnamed), "such group", LIST_GROUPS)
+    return [Remark(finding.verdict, finding.what, finding.advice) for finding in findings]
+
+
+def _name_partitions(topic: str, indexes: Sequence[int]) -> str:
+    return some_of([f"{topic}-{index}" for index in indexes[:MAX_NAMED]], len(indexes))
 
 
 def dropped_topics(lags: Sequence[Lag]) -> list[Finding]:

@@ -171,11 +171,11 @@ async def measured(nodes, *groups, watch=None):
     [
         ({"t": {0: 150, 1: 150, 2: 0}, "gone": {0: 1}}, [], [Lag("g", "t", 1, 0, seconds=0.0)]),
         ({"t": {0: 120, 1: 140}}, ["t"], [Lag("g", "t", 1, 39, seconds=4.0)]),
-        ({"t": {0: 3}}, [], [Lag("g", "t", 1, 139, seconds=9.0)]),
-        ({"t": {1: 145}}, ["t"], [Lag("g", "t", 1, 5, seconds=0.0, unknown_partitions=1)]),
-        ({"t": {1: 146}}, [], [Lag("g", "t", 1, 4)]),
+        ({"t": {0: 3}}, [], [Lag("g", "t", 1, 139, seconds=9.0, unknown_partitions=1, uncommitted=(1,))]),
+        ({"t": {1: 145}}, ["t"], [Lag("g", "t", 1, 5, seconds=0.0, unknown_partitions=1, uncommitted=(0,))]),
+        ({"t": {1: 146}}, [], [Lag("g", "t", 1, 4, unknown_partitions=1, uncommitted=(0,))]),
         ({}, ["t"], [Lag("g", "t", 1, 0, unknown_partitions=2)]),
-        ({"t": {1: 140}}, ["other"], [Lag("g", "t", 1, 10, is_dropped=True)]),
+        ({"t": {1: 140}}, ["other"], [Lag("g", "t", 1, 10, is_dropped=True, unknown_partitions=1)]),
     ],
 )
 async def test_the_lag_counts_unread_records_and_is_as_old_as_the_oldest_of_them(
@@ -188,6 +188,15 @@ async def test_the_lag_counts_unread_records_and_is_as_old_as_the_oldest_of_them
 
     counted = [run_to_end(count_lags(name, bench.image, nodes.activity)) for name in ("g", "other")]
     assert [[each.records for each in found] for found in counted] == [[lags[0].records], []]
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+async def test_the_lag_is_unknown_where_no_leader_has_told_the_end(bench, nodes, is_dead):
+    del nodes.reports[2]
+    if is_dead:
+        bench.kill(2)
+    (found,) = await measured(nodes, group("g", committed={"t": {0: 150, 1: 150}}))
+    assert (found.records, found.seconds, found.unknown_partitions) == (0, None, 2)
 
 
 @pytest.mark.parametrize(

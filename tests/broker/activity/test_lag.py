@@ -10,10 +10,12 @@ import subprocess
 from importlib.resources import files
 
 import pytest
-from support.nodes.embedded import Wire, create_topic, produce, running_node
+from support.nodes.doctor import complaints
+from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.nodes.live_events import get, watching
 from support.wire.group_members import commit, make_coordinator, stable_member, subscription
 
+from walrusmq import Admin, TopicPartition
 from walrusmq.cli import main
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -24,6 +26,9 @@ GROUPS = {
     "done with one of two": ("two", {("two", 0): 10}, None),
     "behind in one of two": ("two", {("two", 0): 6}, 4),
     "done": ("two", {("two", 0): 10, ("two", 1): 10}, 0),
+    "stopped, done with one of two": (None, {("two", 0): 10}, None),
+    "stopped, behind in one of two": (None, {("two", 1): 6}, 4),
+    "stopped, and the other is empty": (None, {("half", 0): 10}, 0),
     "before deleted records": (None, {("trimmed", 0): 2}, 3),
     "all deleted": (None, {("emptied", 0): 2}, 0),
     "nothing to commit": ("emptied", {}, 0),
@@ -45,6 +50,9 @@ async def set_up(node, wire):
         deleted = DeleteRecordsTopic(name=topic, partitions=[DeleteRecordsPartition(offset=start)])
         await wire.ask(DeleteRecordsRequest(topics=[deleted], timeout_ms=30_000), 2)
 
+    await create_topic(wire, "half", 2)
+    await wire.ask(produce("half", batch), 9)
+
     for group, (subscribed, commits, _) in GROUPS.items():
         for (topic, index), offset in commits.items():
             assert await commit(wire, group, offset, topic=topic, partition=index) == 0
@@ -64,6 +72,7 @@ async def test_the_commands_give_the_right_lag_or_none(tmp_path, capsys):
 
         assert "lag unknown" in (await groups("describe", "never committed")).out
         assert "lag 4 or more" in (await groups("describe", "behind in one of two")).out
+        assert "lag 4 or more" in (await groups("describe", "stopped, behind in one of two")).out
         assert "delete-offsets 'dropped a topic' --topic two" in (await groups("describe", "dropped a topic")).err
 
     for rows in (listed, described):
@@ -86,6 +95,7 @@ async def test_the_metrics_give_the_right_lag_or_none(tmp_path):
     seconds = {group: total("walrus_consumergroup_lag_seconds", group) for group in GROUPS}
     assert {group: age and age >= 3600 for group, age in seconds.items()} == IS_BEHIND
     assert total("walrus_consumergroup_unknown_lag_partitions", "never committed") == 2
+    assert total("walrus_consumergroup_unknown_lag_partitions", "stopped, done with one of two") == 1
 
 
 @pytest.mark.slow
@@ -102,3 +112,52 @@ async def test_the_page_gives_the_right_lag_or_none(tmp_path):
 
     printed = await asyncio.to_thread(subprocess.check_output, ["node", "--input-type=module"], input=script.encode())
     assert dict(json.loads(printed)) == LAGS
+
+
+async def lags_shown(node, capsys, group):
+    """What ``groups list`` and ``groups describe`` say."""
+
+    async def printed(*words):
+        assert await asyncio.to_thread(main, ["groups", *words, "--json", "-b", node.bootstrap_servers]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    (listed,) = await printed("list")
+    return listed["lag"], (await printed("describe", group))["lag"]
+
+
+async def test_a_queues_backlog_is_unknown_once_a_partition_without_a_start_has_records(tmp_path, capsys):
+    async def backlogs():
+        metric = re.findall(r"\nwalrus_share_backlog_entries\S+ (\S+)", (await get(node, "/metrics"))[2])
+        return *await lags_shown(node, capsys, "workers"), float(metric[0]) if metric else None
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, Admin(node.bootstrap_servers) as admin:
+        await create_topic(wire, "jobs", 2)
+        await admin.reset_share_group("workers", {TopicPartition("jobs", 0): 0})
+        assert await backlogs() == (0, 0, 0)
+
+        await wire.ask(produce("jobs", batch_of(b"job"), partition=1), 9)
+        assert await backlogs() == (None, None, None)
+
+        async with watching(node) as events:
+            _, picture = await events.next()
+        assert picture["groups"]["workers"]["committed"]["jobs"][:2] == [[0, 1], [0, None]]
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+async def test_doctor_names_the_partitions_in_which_records_wait_without_a_commit(virtual_time, tmp_path, is_running):
+    async def said():
+        return [finding.what for finding in await complaints(node)]
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t", 3)
+        assert await commit(wire, "g", 0, topic="t", partition=0) == 0
+        if is_running:
+            await stable_member(wire, "g", session_timeout_ms=600_000, metadata=subscription("t"))
+        assert await said() == []
+
+        await wire.ask(produce("t", batch_of(b"new"), partition=1), 9)
+        if is_running:
+            assert await said() == [], "its first commit may be on its way"
+            await asyncio.sleep(70)
+        assert await said() == ["group g has no committed offset for the records in t-1, so its lag is unknown"]

@@ -317,15 +317,15 @@ def with_groups(bench, node, *rows, kind="consumer", **facts):
         (9, 99, "bcda", 0, 0),
         (4, 99, "bcd", 1, 0),
         (1, 99, "b", 4, 2),
-        (9, 9, "bcd", 1, 0),
-        (9, 8, "bca", 1, 0),
-        (9, 4, "cda", 1, 1),
+        (9, 10, "bcd", 1, 0),
+        (9, 9, "bc", 2, 0),
+        (9, 5, "cd", 2, 1),
     ],
 )
 async def test_the_groups_that_matter_most_get_the_room(
     bench, node, monkeypatch, max_groups, max_offsets, names, left_out, running_left_out
 ):
-    """They need room for 1, 6, 1 and 2 members and offsets."""
+    """They need room for 3, 6, 1 and 3 members and partitions."""
     monkeypatch.setattr(own_activity, "MAX_GROUPS", max_groups)
     monkeypatch.setattr(own_activity, "MAX_GROUP_OFFSETS", max_offsets)
     rows = [

@@ -225,7 +225,7 @@ async def test_the_metrics_of_share_groups(bench):
     await metrics.refresh()
 
     assert readers.read() == {
-        "SHARE_BACKLOG": {"a t": 11, "b t": 0},
+        "SHARE_BACKLOG": {"a t": 11, "c t": 8},
         "SHARE_IN_FLIGHT": {"a t": 8, "b t": 4},
         "SHARE_SESSIONS": 3,
         "SHARE_ACKNOWLEDGED": verdicts | {"accept": 7, "renew": 8},

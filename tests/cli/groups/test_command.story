@@ -24,8 +24,9 @@ $ groups list
 | billing  Empty  3    orders  30s
 | done     Empty  0    orders  0s
 | workers  Empty  1    orders  30s
+! The lag of 1 group may be higher: `walrusmq groups describe workers -b 127.0.0.1:19091` says why.
 $ groups list --json
-| (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": 2, "lag_seconds": 60, "topics": ["audit"], "unknown_partitions": 0}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": 1, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}]
+| (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": 2, "lag_seconds": 60, "topics": ["audit"], "unknown_partitions": 0}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": 1, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 1}]
 >>> leaderless("orders", 1)
 $ groups list
 ! The lag leaves out partitions whose leader is down: orders-1
@@ -34,7 +35,7 @@ $ groups list
 | billing  Empty  2    orders  30s
 | done     Empty  -    orders  -
 | workers  Empty  1    orders  30s
-! The lag of 1 group may be higher: `walrusmq groups describe billing -b 127.0.0.1:19091` says why.
+! The lag of 2 groups may be higher: `walrusmq groups describe GROUP -b 127.0.0.1:19091` says why.
 >>> refuse("OffsetFetch", "GROUP_AUTHORIZATION_FAILED", {"group_id": "archive"}); lose("DescribeShareGroupOffsets", "version")
 $ groups list --json
 ! The lag of workers is unknown: DescribeShareGroupOffsets failed (version)
@@ -42,12 +43,12 @@ $ groups list --json
 | (indented) [{"group": "archive", "state": "Empty", "protocol": "classic", "lag": null, "lag_seconds": null, "topics": [], "unknown_partitions": null}, {"group": "billing", "state": "Empty", "protocol": "classic", "lag": 3, "lag_seconds": 30, "topics": ["orders"], "unknown_partitions": 0}, {"group": "done", "state": "Empty", "protocol": "classic", "lag": 0, "lag_seconds": 0, "topics": ["orders"], "unknown_partitions": 0}, {"group": "workers", "state": "Empty", "protocol": "share", "lag": null, "lag_seconds": null, "topics": [], "unknown_partitions": null}]
 >>> refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED")
 $ groups list
-! The lag of the consumer groups is unknown: finding an offset of audit-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
-| GROUP    STATE  LAG  TOPICS  BEHIND
-| archive  Empty  -    audit   -
-| billing  Empty  -    orders  -
-| done     Empty  -    orders  -
-| workers  Empty  1    orders  30s
+! The lag of the groups is unknown: finding an offset of audit-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
+| GROUP    STATE  LAG  TOPICS
+| archive  Empty  -    audit
+| billing  Empty  -    orders
+| done     Empty  -    orders
+| workers  Empty  -    orders
 >>> refuse("Fetch", "TOPIC_AUTHORIZATION_FAILED")
 $ groups list
 | GROUP    STATE  LAG  TOPICS
@@ -55,6 +56,7 @@ $ groups list
 | billing  Empty  3    orders
 | done     Empty  0    orders
 | workers  Empty  1    orders
+! The lag of 1 group may be higher: `walrusmq groups describe workers -b 127.0.0.1:19091` says why.
 >>> limit("groups.lags.MAX_TIMED_GROUPS", 2); limit("groups.lags.MAX_TIMED_PARTITIONS", 1); _ = await member("zoo", "orders")
 >>> commit("archive", orders=[None, 0]); _.commit({TopicPartition("orders", 0): 0})
 % groups list
@@ -65,7 +67,7 @@ $ groups list
 | done     Empty   0    orders         0s    |
 | workers  Empty   1    orders         -     |
 | zoo      Stable  3    orders         30s   |
-! The lag of 1 group may be higher: `walrusmq groups describe zoo -b 127.0.0.1:19091` says why.
+! The lag of 3 groups may be higher: `walrusmq groups describe GROUP -b 127.0.0.1:19091` says why.
 >>> leaderless("orders", 1)
 $ groups list
 ! The lag leaves out partitions whose leader is down: orders-1
@@ -76,7 +78,7 @@ $ groups list
 | done     Empty   -    orders         -
 | workers  Empty   1    orders         -
 | zoo      Stable  3    orders         30s
-! The lag of 3 groups may be higher: `walrusmq groups describe GROUP -b 127.0.0.1:19091` says why.
+! The lag of 4 groups may be higher: `walrusmq groups describe GROUP -b 127.0.0.1:19091` says why.
 
 ## The list gives up on a cluster that doesn't answer
 >>> topic("t"); send("t", "a"); limit("groups.lags.OFFSET_FETCHES_AT_ONCE", 2); limit("groups.lags.MAX_UNANSWERED_BATCHES", 2)
@@ -106,11 +108,13 @@ $ groups list
 >>> topic("orders", 2); topic("old"); send("orders", "abc", ago_s=90); send("orders", "d", 1); send("old", "ef")
 >>> commit("billing", orders=[1], old=[1])
 $ groups describe billing
-| billing: Empty, 0 members, lag 3, 1m30s behind
+| billing: Empty, 0 members, lag 3 or more, 1m30s behind
 | protocol: classic
 | TOPIC   PARTITION  COMMITTED  END  LAG  MEMBER  HOST  BEHIND
 | old     0          1          2    1    -       -     0s
 | orders  0          1          3    2    -       -     1m30s
+| orders  1          -          1    -    -       -     -
+! The lag is unknown in 1 partition without a committed offset.
 $ groups describe missing
 ! walrusmq groups describe: group missing: Group missing not found.
 = exit 1
@@ -245,7 +249,7 @@ $ groups describe billing
 ! 2026-01-31 12:00:00  two        127.0.0.1  2        joined
 >>> lose("DescribeCluster"); refuse("ConsumerGroupDescribe", "GROUP_AUTHORIZATION_FAILED", after=1)
 $ groups describe billing
-! The lag of billing covers only partitions with a commit: group billing: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
+! The lag of billing covers only topics with a commit: group billing: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
 ! Where the lag is heading is unknown: DescribeCluster failed (lost)
 | billing: Stable, 2 members, lag 2
 | protocol: consumer, assignor: uniform
@@ -274,8 +278,8 @@ $ groups describe billing
 ~ no DescribeCluster request was hit
 >>> three = await member("new", "orders"); refuse("ConsumerGroupDescribe", "GROUP_AUTHORIZATION_FAILED")
 $ groups list
-! The lag of billing covers only partitions with a commit: group billing: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
-! The lag of new covers only partitions with a commit: group new: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
+! The lag of billing covers only topics with a commit: group billing: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
+! The lag of new covers only topics with a commit: group new: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
 | GROUP    STATE   LAG  TOPICS
 | billing  Stable  0    orders
 | new      Stable  -
@@ -297,6 +301,7 @@ $ groups describe workers
 | protocol: share
 | TOPIC  PARTITION  START  BACKLOG  IN FLIGHT  MEMBERS
 | jobs   0          1      2        0          0
+| jobs   1          -      0        -          0
 >>> one = await worker("workers", "jobs"); taken = await anext(one.batches(1))
 $ groups describe workers
 | workers: Stable, 1 member, backlog 2, 1 in flight, 1m40s behind
@@ -316,7 +321,7 @@ $ groups describe workers
 | protocol: share
 | TOPIC  PARTITION  START  BACKLOG  IN FLIGHT  MEMBERS
 | jobs   0          -      -        -          1
-| jobs   1          -      -        -          1
+| jobs   1          -      0        -          1
 !
 ! last rebalances:
 ! TIME                 CLIENT ID  HOST       MEMBERS  WHAT HAPPENED

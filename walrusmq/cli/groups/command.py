@@ -17,7 +17,6 @@ from walrusmq.cli.groups.history import (
     show_with_ages,
 )
 from walrusmq.cli.groups.lags import (
-    GroupLag,
     ages_of_groups,
     explain_lag,
     lags_of_groups,
@@ -68,17 +67,10 @@ async def list_groups(as_json: bool, bootstrap: Servers) -> None:
 
         running = {name: protocols.get(name) for name, state in states.items() if state not in ("Empty", "Dead")}
         try:
-            lags, _ = await lags_of_groups(admin, offsets, running)
+            lags, _ = await lags_of_groups(admin, offsets, running, positions)
         except ClientError as error:
-            tell(f"The lag of the consumer groups is unknown: {explained(error)}", err=True)
+            tell(f"The lag of the groups is unknown: {explained(error)}", err=True)
             lags = {}
-
-        for name, own in positions.items():
-            if own is not None:
-                lags[name] = GroupLag(
-                    lags={where: position.backlog for where, position in own.items()},
-                    next_offsets={where: position.start_offset for where, position in own.items()},
-                )
 
         try:
             ages = await ages_of_groups(admin, sorted(lags, key=lambda name: name not in running), lags)
@@ -93,7 +85,9 @@ async def list_groups(as_json: bool, bootstrap: Servers) -> None:
             "protocol": protocols.get(name),
             "lag": lags[name].total if name in lags else None,
             "lag_seconds": ages.get(name),
-            "topics": topics_of([*(offsets.get(name) or ()), *(lags[name].lags if name in lags else ())]),
+            "topics": topics_of(
+                [*(offsets.get(name) or positions.get(name) or ()), *(lags[name].lags if name in lags else ())]
+            ),
             "unknown_partitions": lags[name].unknown_partitions if name in lags else None,
         }
         for name in sorted(states)
@@ -141,7 +135,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
         readers = {where: member for member in group_members for where in member.partitions}
 
         running = {name: group.protocol} if group and group.members else {}
-        lags, extents = await lags_of_groups(admin, {name: offsets}, running)
+        lags, extents = await lags_of_groups(admin, {name: offsets}, running, positions={})
         lag = lags[name]
         ages = await lag_seconds(admin, lag.next_offsets, lag.lags)
 

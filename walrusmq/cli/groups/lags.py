@@ -17,7 +17,7 @@ from walrusmq.findings.wording import command
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin.admin import Admin, TopicDescription
+    from walrusmq.client.admin.admin import Admin, SharePosition, TopicDescription
     from walrusmq.client.metadata import TopicPartition
 
 OFFSET_FETCHES_AT_ONCE = 100
@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class GroupLag:
-    """A group's lag in each partition that it has an offset in, or subscribes to."""
+    """A group's lag in each partition of the topics that it has an offset in, or subscribes to."""
 
     lags: dict[TopicPartition, int | None]
     next_offsets: dict[TopicPartition, int | None]
@@ -119,7 +119,7 @@ async def _subscriptions(admin: Admin, running: Mapping[str, str | None]) -> dic
         try:
             return await subscribed_topics(admin, name, running[name])
         except BrokerError as error:
-            tell(f"The lag of {name} covers only partitions with a commit: {explained(error)}", err=True)
+            tell(f"The lag of {name} covers only topics with a commit: {explained(error)}", err=True)
             return None
 
     return await offsets_of_groups(ask, list(running))
@@ -145,9 +145,8 @@ async def _extents(admin: Admin, topics: set[str]) -> Extents:
 
 
 def _lag_in_offsets(offsets: Mapping[TopicPartition, int], subscribed: set[str] | None, extents: Extents) -> GroupLag:
-    partitions = {where for where in offsets if where.topic in extents.partitions}
-    for topic in subscribed or ():
-        partitions.update(extents.partitions.get(topic, ()))
+    topics = {where.topic for where in offsets}.union(subscribed or ())
+    partitions = [where for topic in topics for where in extents.partitions.get(topic, ())]
 
     found = GroupLag(lags=dict.fromkeys(partitions), next_offsets={}, subscribed=subscribed)
     for where in partitions:
@@ -181,20 +180,36 @@ async def _subtract_markers(admin: Admin, lags: Collection[GroupLag]) -> None:
         lag.lags[span.where] = counts[span]
 
 
+def _backlog(positions: Mapping[TopicPartition, SharePosition], extents: Extents) -> GroupLag:
+    """A share group's lag. Where the group has a start, its coordinator has counted."""
+    starts = {where: at.start_offset for where, at in positions.items() if at.start_offset is not None}
+    found = _lag_in_offsets(starts, {where.topic for where in positions}, extents)
+    found.lags |= {where: positions[where].backlog for where in starts}
+    return found
+
+
 async def lags_of_groups(
-    admin: Admin, offsets: Mapping[str, Mapping[TopicPartition, int] | None], running: Mapping[str, str | None]
+    admin: Admin,
+    offsets: Mapping[str, Mapping[TopicPartition, int] | None],
+    running: Mapping[str, str | None],
+    positions: Mapping[str, Mapping[TopicPartition, SharePosition] | None],
 ) -> tuple[dict[str, GroupLag], Extents]:
-    """The lags of the consumer groups whose offsets are known. ``running`` has the protocols of those with members."""
+    """The lags of the consumer groups whose offsets are known, and of the share groups whose positions are.
+
+    ``running`` has the protocols of the groups with members.
+    """
     known = {name: own for name, own in offsets.items() if own is not None}
+    queues = {name: own for name, own in positions.items() if own is not None}
     subscriptions = await _subscriptions(admin, {name: running[name] for name in known if name in running})
 
     topics = {where.topic for own in known.values() for where in own}
+    topics.update(where.topic for own in queues.values() for where in own)
     topics.update(topic for subscribed in subscriptions.values() for topic in subscribed or ())
     extents = await _extents(admin, topics)
 
     lags = {name: _lag_in_offsets(own, subscriptions.get(name, set()), extents) for name, own in known.items()}
     await _subtract_markers(admin, lags.values())
-    return lags, extents
+    return lags | {name: _backlog(own, extents) for name, own in queues.items()}, extents
 
 
 async def ages_of_groups(admin: Admin, names: Sequence[str], lags: Mapping[str, GroupLag]) -> dict[str, int | None]:

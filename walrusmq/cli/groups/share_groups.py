@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.groups.history import behind_text, lag_seconds, oldest, rebalances_as_json, show_rebalances
+from walrusmq.cli.groups.lags import lags_of_groups
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.client.offsets.lag import total_lag
@@ -29,16 +30,20 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
 
     positions = await admin.share_group_offsets(group.group)
     readers = Counter(where for member in group.members for where in member.partitions)
-    partitions: list[dict[str, Any]] = [
-        dict(zip(COLUMNS, (*where, *positions.get(where, SharePosition(None, None)), readers[where]), strict=True))
-        for where in sorted({*positions, *readers})
-    ]
-    backlog = total_lag(row["backlog"] for row in partitions)
-    in_flight = total_lag(row["in_flight"] for row in partitions)
-    starts = {where: position.start_offset for where, position in positions.items()}
-    lags = {where: position.backlog for where, position in positions.items()}
-    seconds = oldest(await lag_seconds(admin, starts, lags), lags)
+    unstarted = SharePosition(None, None)
+    positions = dict.fromkeys(readers, unstarted) | positions
+    lags, _ = await lags_of_groups(admin, offsets={}, running={}, positions={group.group: positions})
+    lag = lags[group.group]
+
+    partitions: list[dict[str, Any]] = []
+    for where in sorted({*positions, *lag.lags}):
+        position = positions.get(where, unstarted)._replace(backlog=lag.lags.get(where))
+        partitions.append(dict(zip(COLUMNS, (*where, *position, readers[where]), strict=True)))
+
+    in_flight = total_lag(position.in_flight for position in positions.values())
+    seconds = oldest(await lag_seconds(admin, lag.next_offsets, lag.lags), lag.lags)
     rebalances = await admin.list_rebalances(group.group)
+
     if as_json:
         details = {
             "group": group.group,
@@ -46,7 +51,7 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
             "protocol": group.protocol,
             "coordinator": group.coordinator,
             "members": len(group.members),
-            "lag": backlog,
+            "lag": lag.total,
             "lag_seconds": seconds,
             "in_flight": in_flight,
             "partitions": partitions,
@@ -54,7 +59,8 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
         }
         click.echo(json.dumps(details, indent=2))
         return
-    left = "backlog unknown" if backlog is None else f"backlog {backlog:,}"
+
+    left = f"backlog {lag.describe()}"
     held = "" if in_flight is None else f", {in_flight:,} in flight"
     tell(f"{group.group}: {group.state}, {counted(len(group.members), 'member')}, {left}{held}{behind_text(seconds)}")
     tell(f"protocol: {group.protocol}")

@@ -1,4 +1,8 @@
-"""What a group's lag is. The commands, the overview page and the metrics share these rules."""
+"""What a group's lag is. The commands, the overview page and the metrics share these rules.
+
+A group's topics are those that it has an offset in, or subscribes to. Each of their partitions counts, whether the
+group runs or not. A partition's lag is unknown if it has no leader, or has records but no offset of the group.
+"""
 
 from __future__ import annotations
 
