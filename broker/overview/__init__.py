@@ -10,9 +10,9 @@ Each viewer sees only the topics and groups that it may describe.
 """
 
 SCRIPTS = (
-    "overview", "cluster", "connection", "routes", "elements", "table", "commands", "health", "home", "topics", "card",
-    "strip", "topic", "records", "record_form", "record_rows", "values", "schemas", "groups", "group", "nodes",
-    "producers", "settings",
+    "overview", "cluster", "connection", "routes", "elements", "focus", "table", "commands", "health", "home", "topics",
+    "card", "strip", "topic", "records", "record_form", "record_page", "record_rows", "record_words", "values",
+    "schemas", "groups", "group", "nodes", "producers", "settings",
 )  # fmt: skip
 FILES = {"/": "index.html", "/overview.css": "overview.css"} | {f"/{name}.js": f"{name}.js" for name in SCRIPTS}
 """The files in ``static/``, by path."""

@@ -35,7 +35,6 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_told_to_drain
-from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.live_findings import LiveFindings, node_states
 from walrusmq.broker.overview.page_commands import address_options, cluster_commands
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
@@ -90,6 +89,8 @@ class LivePicture:
         self._me = node.me
         self._image = node.image
         self._config_of = node.led.log_config
+        self._is_internal = node.led.is_reserved
+        """Whether a topic is the cluster's own. That includes the topic of its schema registry."""
         self._slicer = node.slicer
         self._activity = activity
         self._lag = lag
@@ -255,7 +256,8 @@ class LivePicture:
         async for topic_id in self._slicer.each(list(self._shown)):
             topic = self._topic_shown(topic_id)
             if topic is not None:
-                topics.append(f"{json.dumps(topic.name)}:{await self._slicer.run(segment_map.topic(topic))}")
+                described = await self._slicer.run(segment_map.topic(topic, is_internal=self._is_internal(topic.name)))
+                topics.append(f"{json.dumps(topic.name)}:{described}")
 
         details = self._current_state() | {
             "cluster": self._me.cluster_id,
@@ -439,7 +441,7 @@ class LivePicture:
         self._topics_left_out = self._partition_count = 0
         async for topic in self._slicer.each(list(self._image.topics.values())):
             if self._sees(topic.name):
-                self._partition_count += 0 if is_internal(topic.name) else len(topic.partitions)
+                self._partition_count += 0 if self._is_internal(topic.name) else len(topic.partitions)
                 room -= min(len(topic.partitions), MAX_PARTITIONS_OF_TOPIC)
                 if room < 0:
                     self._topics_left_out += 1

@@ -16,6 +16,7 @@ from walrusmq.broker.activity.kafka_metrics import CONTENT_TYPE, KafkaMetrics
 from walrusmq.broker.activity.lag import LagWatch, count_lags
 from walrusmq.broker.cluster.registration import command_address
 from walrusmq.broker.diagnosis.diagnosis import Diagnosis
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.overview import FILES
 from walrusmq.broker.overview.live_picture import LivePicture
 from walrusmq.broker.overview.page_commands import commands_about
@@ -36,7 +37,7 @@ from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import GroupOutlook
-from walrusmq.protocol.messages.describe_cluster import ReportedWarning
+from walrusmq.protocol.messages.describe_cluster import UNKNOWN, ReportedWarning
 from walrusmq.runtime.network.address import is_loopback
 from walrusmq.runtime.work.background import import_in_thread
 from walrusmq.runtime.work.tasks import SharedWork
@@ -212,7 +213,7 @@ class OverviewPages:
 
         topic = self._image.topics_by_name.get(name)
         if topic is None:
-            return _build_refusal(404, f"There is no topic {name}.")
+            return self._refuse_missing_topic(name)
 
         if request.path == "/schemas":
             return await self._schemas(request, name, wanted_versions(given))
@@ -227,6 +228,12 @@ class OverviewPages:
 
         work = browsing.last_records if is_last else browsing.page
         return await self._within_quota(request, lambda: self._as_viewer(request, self._reading, work))
+
+    def _refuse_missing_topic(self, name: str) -> HttpResponse:
+        if self._node.proposer.controller_id == UNKNOWN:  # the other nodes may have created it
+            why = f"Whether there is a topic {name} can't be known now, since this node reaches no controller."
+            return _build_refusal(503, why)
+        return _build_refusal(404, f"There is no topic {name}.")
 
     async def _schema_registry(self) -> ViewersRegistry | None:
         if self._node.settings.schema_registry_url is None and self._node.registry is None:
@@ -262,6 +269,9 @@ class OverviewPages:
         name = parameters(request.query).get("group", "")
         if error := access.refusal(Operation.DESCRIBE, ResourceType.GROUP, name):
             return _build_refusal(403, f"{error}.")
+        if OFFSETS_TOPIC not in self._image.topics_by_name:  # asking for a coordinator would create it
+            return _build_refusal(404, f"There is no group {name}.")
+
         topics = self._node.slicer.each(list(self._image.topics_by_name))
         seen = {topic async for topic in topics if access.sees(topic)}
         return await self._as_viewer(request, self._describing, lambda admin: members_of(admin, name, seen))
@@ -271,7 +281,7 @@ class OverviewPages:
         if not access.sees(name):
             return _build_refusal(403, "You may not describe this topic.")
         if name not in self._image.topics_by_name:
-            return _build_refusal(404, f"There is no topic {name}.")
+            return self._refuse_missing_topic(name)
         if not access.sees():  # many viewers lack this right, and the page asks without being told to
             refusal = {"producers": [], "producerCount": 0, "problem": "This needs the right to describe the cluster."}
             return HttpResponse(200, json.dumps(refusal).encode(), "application/json", SECURITY_HEADERS)
@@ -282,7 +292,7 @@ class OverviewPages:
         if not access.sees(name):
             return _build_refusal(403, "You may not describe this topic.")
         if name not in self._image.topics_by_name:
-            return _build_refusal(404, f"There is no topic {name}.")
+            return self._refuse_missing_topic(name)
 
         # Many viewers lack this right, and the page asks without being told to.
         if not access.allows(Operation.DESCRIBE_CONFIGS, ResourceType.TOPIC, name):

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas, Sums, holders_of, sum_by_holders
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.metadata.offset_gaps import gaps_of
-from walrusmq.broker.metadata.topics import is_internal
 
 if TYPE_CHECKING:
     from walrusmq.broker.activity.cluster_activity import ClusterActivity
@@ -36,7 +35,7 @@ class SegmentMap:
         self._config_of = config_of
         self._replicas = Replicas(image)
 
-    def topic(self, topic: TopicImage) -> Steps[str]:
+    def topic(self, topic: TopicImage, *, is_internal: bool) -> Steps[str]:
         """A topic with its chains, as JSON. ``full`` has the entries and bytes at which a segment is sealed."""
         config = self._config_of(topic)
         chains = []
@@ -44,7 +43,8 @@ class SegmentMap:
             chains.append(compact_json(self.chain(topic, index)))
             yield
         facts = {
-            "internal": is_internal(topic.name),
+            "id": topic.id.hex(),
+            "internal": is_internal,
             "partitions": len(topic.partitions),
             "full": [config.max_segment_entries, config.segment_bytes],
         }

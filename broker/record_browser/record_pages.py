@@ -7,6 +7,8 @@ for each partition. So paging neither skips nor repeats a record, whatever the t
 from __future__ import annotations
 
 import asyncio
+import heapq
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -70,12 +72,18 @@ class RecordPageRequest:
         show = partial(format_record, room=WHOLE if query.is_whole else IN_LIST, decoder=self._decoder)
         records = await self._read(admin._cluster, show)
 
+        if query.is_backward:
+            records.reverse()
+        if query.since is not None:
+            records = _merge_by_time(records)
+
         walks = self._walks
         older = {walk.where.partition: min(walk.first, walk.place) for walk in walks}
         newer = {walk.where.partition: max(walk.first, walk.place) for walk in walks}
 
         return {
-            "records": records[::-1] if query.is_backward else records,
+            "topicId": self._topic.id.hex(),
+            "records": records,
             "before": self._cursor(older),
             "after": self._cursor(newer),
             "older": sum(walk.count(walk.start, older[walk.where.partition]) for walk in walks),
@@ -94,7 +102,7 @@ class RecordPageRequest:
         return records
 
     def _cursor(self, places: dict[int, int]) -> str:
-        given = self._query.offsets or [UNKNOWN] * len(self._query.partitions)
+        given = self._query.offsets or self._query.since or [UNKNOWN] * len(self._query.partitions)
         return ".".join(str(places.get(index, at)) for index, at in zip(self._query.partitions, given, strict=True))
 
     def _all_problems(self) -> list[str]:
@@ -137,6 +145,7 @@ class RecordPageRequest:
         width = min(query.limit, 2 * query.limit // max(1, sum(walk.needs_reading for walk in walks)) + 1)
         pick = max if query.is_backward else min
         ends_s = clock() + READING_S
+        taken: Counter[Walk] = Counter()
 
         while len(records) < query.limit:
             pace.step()
@@ -146,10 +155,12 @@ class RecordPageRequest:
                     break
                 await _read_all(unread, width)
             elif ready := [walk for walk in walks if walk.steps]:
-                walk = pick(ready, key=lambda walk: walk.steps[0][:3])
+                walk = pick(ready, key=lambda walk: (-taken[walk], walk.steps[0][:3]))
                 self._reached_ms, _, _, walk.place, record = walk.steps.popleft()
                 if record is not None:
                     records.append(record)
+                    if query.since is not None:  # or one producer's fast clock would keep the others off the page
+                        taken[walk] += 1
             else:
                 break
 
@@ -170,9 +181,14 @@ class RecordPageRequest:
             places = {where: end if query.is_backward else 0 for where, end in ends.items()}
             places |= {where: offset for where, offset in given.items() if where in ends and offset != UNKNOWN}
 
+        since = dict(zip(self._images, query.since or (), strict=False))
         for where in sorted(places):
             reading.pace.step()
-            self._walks.append(Walk(reading, where, self._images[where], self._live, places[where], ends[where]))
+            image = self._images[where]
+            first = since.get(where, 0)
+            if first == UNKNOWN:  # it had no leader, so only its open segment can have new records
+                first = image.open.first_offset
+            self._walks.append(Walk(reading, where, image, self._live, places[where], range(first, ends[where])))
 
     async def _offsets(self, cluster: Cluster, timestamp: int) -> dict[TopicPartition, int]:
         """Look up each readable partition's offset for a timestamp.
@@ -197,6 +213,14 @@ class RecordPageRequest:
                 break
 
         return found
+
+
+def _merge_by_time(records: list[Json]) -> list[Json]:
+    """Each partition's records keep their order, whatever their timestamps are."""
+    by_partition: dict[int, list[Json]] = {}
+    for record in records:
+        by_partition.setdefault(record["partition"], []).append(record)
+    return list(heapq.merge(*by_partition.values(), key=lambda record: record["time"]))
 
 
 def _keep_progress(walks: list[Walk]) -> None:

@@ -19,7 +19,7 @@ MAX_SEARCH_CHARACTERS = 200
 MAX_NUMBER = 2**63 - 1
 UNKNOWN = -1
 """The offset in a cursor for a partition that had no leader, and whose position is therefore unknown."""
-STARTS = ("before", "after", "offset", "time", "from")
+STARTS = ("before", "after", "since", "offset", "time", "from")
 FORWARDED = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 """Headers that mark a request as forwarded by a proxy."""
 
@@ -53,6 +53,8 @@ class RecordQuery:
     """Whether the query is for a single record, which is shown with much higher size limits."""
     decodes: bool = False
     """Whether keys and values that name a schema are also shown and searched as JSON."""
+    since: tuple[int, ...] | None = None
+    """For following: the page has the last records from these offsets on, and takes them from all partitions alike."""
 
     @classmethod
     def of(cls, given: Mapping[str, str], partition_count: int) -> RecordQuery:
@@ -73,13 +75,14 @@ class RecordQuery:
         is_whole = _choice(given, "whole", ("0", "1")) == "1"
         return cls(
             partitions,
-            is_backward=starts in ([], ["before"], ["from"]) and not is_oldest,
+            is_backward=starts in ([], ["before"], ["since"], ["from"]) and not is_oldest,
             offsets=offsets,
             time_ms=_number("time", given["time"]) if "time" in given else None,
             search=_search(given),
             limit=1 if is_whole else _number("limit", given.get("limit", str(PAGE_RECORDS)), 1, MAX_RECORDS),
             is_whole=is_whole,
             decodes=_choice(given, "decode", ("0", "1")) == "1",
+            since=_offsets("since", given["since"], len(partitions)) if "since" in given else None,
         )
 
 

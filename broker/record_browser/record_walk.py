@@ -94,10 +94,12 @@ class Walk:
         image: PartitionImage,
         live: Container[int],
         place: int,
-        end: int,
+        offsets: range,
     ) -> None:
+        """The walk stays within ``offsets``."""
+        end = offsets.stop
         self.where = where
-        self.start = min(image.log_start_offset, end)
+        self.start = min(max(image.log_start_offset, offsets.start), end)
         self.end = end
         self.first = self.place = max(self.start, min(place, end))
         """Where the walk began, and where it is after the steps that the page has consumed."""

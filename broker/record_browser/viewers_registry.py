@@ -7,13 +7,14 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.record_browser.record_forms import Json
 from walrusmq.broker.record_browser.record_schemas import Decoder, SchemaCache
 from walrusmq.broker.record_browser.topic_schemas import subjects_of
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.server.http import HttpRequest
 from walrusmq.client.registry.http import SERVER_ERROR, RegistryHttp, RegistryUnavailable
-from walrusmq.client.registry.registry import RegistryError, SchemaRegistry
+from walrusmq.client.registry.registry import NO_SUBJECT, RegistryError, SchemaRegistry
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -51,6 +52,8 @@ class InNode(RegistryHttp):
 
     async def _ask(self, path: str) -> tuple[int, Any]:
         assert self._node.registry is not None, "the page has checked that"
+        if SCHEMAS_TOPIC not in self._node.image.topics_by_name:  # asking the registry would create it
+            return HTTPStatus.NOT_FOUND, {"message": "The registry has no schemas.", "error_code": NO_SUBJECT}
         return await self._node.registry.read(path, self._viewer.principal, self._viewer.peer)
 
 

@@ -1,7 +1,7 @@
 // A topic's card: its numbers, a strip of segments for each partition, and the groups that read it.
 
-import { cluster, inFlight, isQueue } from "./cluster.js"
-import { fill, make, plural, short, size, spark } from "./elements.js"
+import { cluster, inFlight, isQueue, totalLag } from "./cluster.js"
+import { bounded, fill, make, plural, short, size, spark } from "./elements.js"
 import { groupLink, topicLink } from "./routes.js"
 import { Strip } from "./strip.js"
 
@@ -38,9 +38,9 @@ export class Card {
   draw() {
     const { topic, strips } = this
     fill(this.numbers, spark(topic.records.series(true)), number(topic.records.hasRate ? short(topic.records.rate()) : "–", "records/s"),
-      number(short(topic.entries), "offsets"), number(size(topic.stored), "in one copy"))
+      number(bounded(topic.entries, topic.lacksEnds, short), topic.entries === 1 && !topic.lacksEnds ? "offset" : "offsets"),
+      number(bounded(topic.stored, topic.lacksEnds, size), "in one copy"))
     const shown = Math.min(topic.chains.length, this.limit)
-    while (strips.length > shown) strips.pop().row.remove()  // it was created again, with fewer partitions
     while (strips.length < shown) {
       strips.push(new Strip(topic, strips.length))
       this.partitions.append(strips.at(-1).row)
@@ -58,9 +58,10 @@ export class Card {
     while (readers.children.length > shown.length) readers.lastChild.remove()
     shown.forEach(([name, group], at) => {
       const item = readers.children[at] ?? readers.appendChild(make("li", {}, make("span"), " ", make("span", { className: "number" })))
+      const lags = topic.lagsOf(group)
       item.className = group.tint
       fill(item.firstChild, groupLink(name))
-      fill(item.lastChild, make("b", {}, short(topic.lagOf(group))),
+      fill(item.lastChild, make("b", {}, bounded(totalLag(lags), lags.includes(null), short)),
         ...isQueue(group) ? [" backlog, ", make("b", {}, short(inFlight(group, topic.name))), " in flight"] : [" lag"],
         more && at === shown.length - 1 ? `, and ${plural(more, "more group")}` : "")
     })

@@ -79,7 +79,7 @@ const unreadFrom = (offset, { open, gaps, hidden }) => Math.max(0, recordsFrom(o
  * after its offset is done. This and `totalLag` follow walrusmq/client/offsets/lag.py, since only changed offsets are sent.
  */
 export function lagAt([, offsets, done], at, chain) {
-  if (!chain) return null
+  if (!chain?.hasLeader) return null
   if (chain.start >= chain.open[3]) return 0
   if (offsets[at] === null || offsets[at] < 0) return null
 
@@ -100,7 +100,7 @@ function written(before, after) {
   const [id, , , end, bytes] = before.open
   const sealed = after.sealed.filter(segment => segment[0] >= id)
   return {
-    records: recordsFrom(end, after),
+    records: unreadFrom(end, after),
     bytes: Math.max(0, sum(sealed.map(segment => segment[4])) + after.open[4] - bytes),
   }
 }
@@ -138,6 +138,16 @@ class Topic {
       sum(older.map(row => row[2])) + sum(sealed.map(row => row[4])) + open[4]))
   }
 
+  /** How much of that is in the object store. */
+  get inStore() {
+    return sum(this.chains.flatMap(({ older, sealed }) => [
+      ...older.map(([holders, , bytes]) => holders.includes(STORE) ? bytes : 0),
+      ...sealed.map(([, , , , bytes, holders]) => holders.includes(STORE) ? bytes : 0)]))
+  }
+
+  /** Whether it may have more than is known, because a partition has no leader to tell its end. */
+  get lacksEnds() { return this.chains.some(chain => !chain.hasLeader) }
+
   /** How full a segment is, from 0 to 1. */
   fullness([, , first, end, bytes]) { return Math.min(1, Math.max((end - first) / this.full[0], bytes / this.full[1])) }
 
@@ -160,25 +170,29 @@ class Topic {
   get readers() { return cluster.readers.get(this.name) ?? [] }
 
   /** That of its slowest group, or -1 without any. */
-  get lag() { return Math.max(-1, ...this.readers.map(([, group]) => this.lagOf(group) ?? -1)) }
+  get lag() { return Math.max(-1, ...this.readers.map(([, group]) => totalLag(this.lagsOf(group)) ?? 0)) }
 
-  lagOf(group) {
+  /** A group's lag in each partition. */
+  lagsOf(group) {
     const columns = group.committed.get(this.name) ?? [[]]
-    return totalLag(columns[0].map((index, at) => lagAt(columns, at, this.chains[index])))
+    return columns[0].map((index, at) => lagAt(columns, at, this.chains[index]))
   }
 }
 
 /** The topics that a group reads, without those that its members no longer subscribe to. */
 export const topicsOf = group => [...group.committed.keys()].filter(name => !group.dropped.includes(name))
 
-export const lagOf = group => totalLag(topicsOf(group).map(name => cluster.topics.get(name)?.lagOf(group) ?? null))
+/** A group's lag in each partition of its topics. */
+export const lagsOf = group => topicsOf(group).flatMap(name => cluster.topics.get(name)?.lagsOf(group) ?? [null])
+
+export const lagOf = group => totalLag(lagsOf(group))
 
 let groupsSeen = 0
 
 function takeFacts(facts) {
   const { time, findings, isFailingOver, nodes, groupsLeftOut, transactions } = facts
   Object.assign(cluster, { time, findings, isFailingOver, nodes, groupsLeftOut, transactions,
-    mayLackGroups: facts.mayLackGroups, unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
+    hasController: nodes.some(node => node.controller), mayLackGroups: facts.mayLackGroups, unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
   for (const [topic, index, segment, node, source, done, bytes] of facts.repairs) {
     cluster.repairs.set(`${index}/${topic}`, [...repairsOf(topic, index), { segment, node, source, share: done / Math.max(bytes, 1) }])
   }
@@ -213,7 +227,7 @@ export function takePicture(picture) {
   for (const name of cluster.topics.keys()) if (!Object.hasOwn(picture.topics, name)) cluster.topics.delete(name)
   for (const name of cluster.groups.keys()) if (!Object.hasOwn(picture.groups, name)) cluster.groups.delete(name)
   for (const [name, facts] of Object.entries(picture.topics)) {
-    if (cluster.topics.has(name)) cluster.topics.get(name).take(facts)
+    if (cluster.topics.get(name)?.id === facts.id) cluster.topics.get(name).take(facts)
     else cluster.topics.set(name, new Topic(name, facts))
   }
   takeFacts(picture)

@@ -2,6 +2,8 @@
 
 const CHART = { height: 170, left: 48, top: 10, bottom: 144 }  // in pixels
 const COLOURS = 8
+const NAME_CHARACTERS = 300  // more than a topic's name can have
+const GRAPHEMES = new Intl.Segmenter()
 
 export const $ = id => document.getElementById(id)
 
@@ -23,11 +25,17 @@ function shape(tag, attributes, ...children) {
   return element
 }
 
+/** The last place up to `at` where a text can be cut without breaking a character, such as an emoji. */
+export const boundary = (text, at) => at < text.length ? GRAPHEMES.segment(text).containing(at)?.index ?? 0 : text.length
+
 /** A name that a user chose. Whatever its length and direction, the text around it stays as it is. */
-export const isolated = name => make("bdi", { title: name }, name)
+export const isolated = name => make("bdi", { title: name }, name.length > NAME_CHARACTERS ? `${name.slice(0, boundary(name, NAME_CHARACTERS))}…` : name)
 
 /** Null stands for a number that is unknown. */
 export const exact = number => number === null ? "unknown" : number.toLocaleString("en")
+
+/** A number that may lack some parts. Then it is a lower bound, and 0 says nothing. */
+export const bounded = (number, isPartial, format = exact) => !isPartial ? format(number) : number ? `${format(number)} or more` : "unknown"
 
 export const plural = (count, word) => `${exact(count)} ${word}${count === 1 ? "" : "s"}`
 

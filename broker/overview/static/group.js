@@ -1,10 +1,10 @@
 // One group: its members, its last rebalances, and the lag of each partition. For a queue, the backlog and the records in flight.
 
-import { cluster, inFlight, isQueue, lagAt, lagOf, totalLag } from "./cluster.js"
+import { cluster, inFlight, isQueue, lagAt, lagOf, lagsOf } from "./cluster.js"
 import { commandsAbout } from "./commands.js"
 import { ask } from "./connection.js"
 import { duration, exact, fill, isolated, make, plural, quiet, section } from "./elements.js"
-import { headingTag, LagChart } from "./groups.js"
+import { headingTag, LagChart, lagText } from "./groups.js"
 import { topicLink, url } from "./routes.js"
 import { bar, Table } from "./table.js"
 
@@ -25,7 +25,7 @@ const memberTable = isShared => new Table([
   { head: "host", kind: "wide", cell: member => member.host },
   { head: "member id", kind: "wide quiet", cell: member => isolated(member.instance ?? member.id) },
   { head: "partitions", kind: "names", cell: ({ partitions }) => Object.entries(partitions).map(([topic, indexes]) => `${topic} ${ranges(indexes)}`).join("; ") || quiet("none") },
-  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => lagText(totalLag(member.rows.map(row => row.lag ?? null)), member.rows) }],
+  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => lagText(member.rows.map(row => row.lag ?? null)) }],
 ], { key: member => member.id })
 
 const partitionTable = isShared => new Table([
@@ -49,10 +49,8 @@ const rebalanceTable = () => new Table([
   { head: "members", kind: "figure wide", cell: each => exact(each.members) },
 ], { key: each => each.at, empty: "Its coordinator remembers none." })
 
-const lagText = (lag, rows) => exact(lag) + (lag && rows.some(row => row.lag === null) ? " or more" : "")
-
-const summaryOf = (group, rows) => [group.state, plural(group.members.length, "member"), ...isQueue(group)
-  ? ["a queue", `backlog ${exact(lagOf(group))}`, `${exact(inFlight(group))} of them in flight`] : [`${group.protocol} protocol`, `lag ${lagText(lagOf(group), rows)}`,
+const summaryOf = group => [group.state, plural(group.members.length, "member"), ...isQueue(group)
+  ? ["a queue", `backlog ${lagText(lagsOf(group))}`, `${exact(inFlight(group))} of them in flight`] : [`${group.protocol} protocol`, `lag ${lagText(lagsOf(group))}`,
     ...lagOf(group) && group.behindS !== null ? [`${duration(group.behindS)} behind`] : []]].join(" · ")
 
 export class Group {
@@ -94,7 +92,7 @@ export class Group {
     this.missing.hidden = Boolean(group)
     this.parts.hidden = !group
     this.chart.draw(group ? [this.name] : [])
-    fill(this.summary, group ? summaryOf(group, this.#partitionsOf(group, [])) : "", ...headingTag(group ?? {}))
+    fill(this.summary, group ? summaryOf(group) : "", ...headingTag(group ?? {}))
     fill(this.trends, group?.trends.join(" ") ?? "")
     this.trends.hidden = !group?.trends.length
     if (!group) return
@@ -117,12 +115,12 @@ export class Group {
     if (!this.isClosed) this.draw()
   }
 
-  /** Each partition that has a committed offset or a member. */
+  /** Each partition of the group's topics. */
   #partitionsOf(group, members) {
     const rows = new Map()
     const rowOf = (topic, index) => {
       const key = `${index}/${topic}`, chain = cluster.topics.get(topic)?.chains[index]
-      return rows.get(key) ?? rows.set(key, { topic, index, chain, end: chain?.open[3], members: [] }).get(key)
+      return rows.get(key) ?? rows.set(key, { topic, index, chain, end: chain?.hasLeader ? chain.open[3] : undefined, members: [] }).get(key)
     }
     for (const [topic, columns] of group.committed) {
       const [indexes, offsets, , held] = columns

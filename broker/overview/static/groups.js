@@ -1,8 +1,8 @@
 // All groups with their lag, and the transactions that hold readers back.
 
-import { cluster, inFlight, isQueue, lagOf, TINTS, topicsOf } from "./cluster.js"
+import { cluster, inFlight, isQueue, lagOf, lagsOf, TINTS, topicsOf, totalLag } from "./cluster.js"
 import { commandsAbout } from "./commands.js"
-import { Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "./elements.js"
+import { bounded, Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "./elements.js"
 import { groupLink, topicLink, url } from "./routes.js"
 import { filterField, Table, takeFilter } from "./table.js"
 
@@ -10,6 +10,14 @@ const GROUPS_IN_BRIEF = 8
 const TOPICS_NAMED = 3
 
 const allGroups = () => [...cluster.groups].map(([name, group]) => ({ name, group, lag: lagOf(group) })).sort((a, b) => a.name.localeCompare(b.name))
+
+/** The sum of some partitions' lags. */
+export const lagText = lags => bounded(totalLag(lags), lags.includes(null))
+
+function whyNoGroups() {
+  if (cluster.mayLackGroups || !cluster.hasController) return "Which groups there are can't be known now, since some nodes don't answer."
+  return cluster.groups.size ? "No group has that in its name." : "No consumer group has committed anything yet."
+}
 
 function topicLinks(names) {
   const more = names.length - TOPICS_NAMED
@@ -33,8 +41,8 @@ const groupTable = options => new Table([
   { head: "members", kind: "figure", sort: "members", by: ({ group }) => group.members.length, cell: ({ group }) => group.members.length || quiet("none") },
   { head: "last 5 minutes", kind: "figure wide", cell: ({ group }) => spark(group.lag.series(false)) },
   { head: "behind", kind: "figure wide", sort: "behind", by: ({ group }) => group.behindS ?? -1, cell: ({ group, lag }) => lag && group.behindS !== null ? duration(group.behindS) : quiet("–") },
-  { head: "lag", kind: "figure", sort: "lag", by: ({ lag }) => lag ?? -1, cell: ({ group, lag }) => [isQueue(group) ? make("span", { className: "flight quiet" }, `${exact(inFlight(group))} in flight`) : "", exact(lag)] },
-], { key: ({ name }) => name, empty: "No consumer group has committed anything yet.", ...options })
+  { head: "lag", kind: "figure", sort: "lag", by: ({ lag }) => lag ?? -1, cell: ({ group }) => [isQueue(group) ? make("span", { className: "flight quiet" }, `${exact(inFlight(group))} in flight`) : "", lagText(lagsOf(group))] },
+], { key: ({ name }) => name, ...options })
 
 /** The lag of some groups over the last minutes. */
 export class LagChart {
@@ -43,9 +51,9 @@ export class LagChart {
   caption = make("figcaption")
   element = make("figure", { id: "lag", className: "topic" }, this.caption, this.place)
 
-  /** Among many groups, some share a colour. Then the chart chooses its own. */
+  /** Among many groups, some share a colour. Then the chart chooses its own. A lag that is unknown now has no line. */
   draw(wanted) {
-    const names = wanted.filter(name => cluster.groups.get(name).lag.points.length)
+    const names = wanted.filter(name => lagOf(cluster.groups.get(name)) !== null && cluster.groups.get(name).lag.points.length)
     const groups = names.map(name => cluster.groups.get(name)), areDistinct = new Set(groups.map(group => group.tint)).size === groups.length
     this.element.hidden = !names.length
     fill(this.caption, groups.some(isQueue) ? "Records that aren't done" : "Unread records")
@@ -93,6 +101,7 @@ export class GroupsInBrief {
     fill(this.all, groups.length > GROUPS_IN_BRIEF ? `All ${exact(groups.length + cluster.groupsLeftOut)} groups` : "Lag over time")
     if (cluster.mayLackGroups) fill(this.all, "Some may be missing")
     this.all.hidden = !groups.length && !cluster.mayLackGroups
+    fill(this.table.empty, whyNoGroups())
     this.table.draw(furthestBehind(groups, GROUPS_IN_BRIEF))
     this.transactions.draw()
   }
@@ -116,7 +125,7 @@ export class Groups {
   draw() {
     const groups = allGroups().filter(({ name }) => this.isWanted(name))
     fill(this.count, exact(groups.length))
-    fill(this.table.empty, cluster.groups.size ? "No group has that in its name." : "No consumer group has committed anything yet.")
+    fill(this.table.empty, whyNoGroups())
     const gap = cluster.mayLackGroups ? "Some groups or transactions may be missing, because their coordinator doesn't answer. " : ""
     fill(this.more, gap + (cluster.groupsLeftOut ? `The page has no room for ${plural(cluster.groupsLeftOut, "more group")}. "${cluster.commands.groups}" shows them all.` : ""))
     this.chart.draw(furthestBehind(groups, TINTS).map(({ name }) => name).sort())

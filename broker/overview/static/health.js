@@ -1,7 +1,7 @@
 // The top of every view: the cluster's health, and its totals.
 
-import { cluster, holdings, STORE, sum } from "./cluster.js"
-import { $, fill, make, plural, short, size } from "./elements.js"
+import { cluster, sum } from "./cluster.js"
+import { $, arrange, bounded, fill, make, plural, short, size } from "./elements.js"
 import { route } from "./routes.js"
 
 const CLASSES = { problem: "bad", warning: "warn" }
@@ -25,30 +25,30 @@ function drawFold() {
   fill(button, `${isFolded ? "Show" : "Hide"} ${plural(count, "finding")}`)
 }
 
-/** Show lines at the top. Each has a class, a text, and perhaps advice. */
-export function showHealth(lines) {
+const others = make("p")
+
+/** Show lines at the top, and these elements below them. Each line has a class, a text, and perhaps advice. */
+function showHealth(lines, ...below) {
   document.title = (lines[0][0] === "bad" ? "(!) " : "") + document.title.replace(/^\(!\) /, "")
 
   // Only what has changed is replaced, so that a selected command stays selected, and a screen reader doesn't repeat itself.
   const shown = $("health").children
-  lines.forEach(([className, text, advice = ""], at) => {
-    if (shown[at]?.advice !== advice) {
-      const line = make("p", { advice }, make("span"), " ", make("span", { className: "advice" }, ...withCode(advice)))
-      if (shown[at]) shown[at].replaceWith(line)
-      else $("health").append(line)
-    }
-    shown[at].className = className
-    if (shown[at].firstChild.textContent !== text) shown[at].firstChild.textContent = text
+  const paragraphs = lines.map(([className, text, advice = ""], at) => {
+    const line = shown[at]?.advice === advice ? shown[at] : make("p", { advice }, make("span"), " ", make("span", { className: "advice" }, ...withCode(advice)))
+    line.className = className
+    fill(line.firstChild, text)
+    return line
   })
-  while (shown.length > lines.length) shown[lines.length].remove()
+  arrange($("health"), [...paragraphs, ...below])
   drawFold()
 }
 
-/** Below the top line, link to the same view on the other nodes. */
-export function showOtherPages() {
+/** Say why the page isn't live, and link to the same view on the other nodes. */
+export function showLoss(why) {
   const links = cluster.nodes.filter(node => node.page && node.id !== cluster.node)
     .map(node => make("a", { href: `${location.protocol}//${node.page}/${location.hash}` }, `node ${node.id} at ${node.page}`))
-  if (links.length) $("health").append(make("p", {}, "Try ", ...links.flatMap((link, at) => [at ? " or " : "", link]), "."))
+  fill(others, "Try ", ...links.flatMap((link, at) => [at ? " or " : "", link]), ".")
+  showHealth([["bad", why]], ...links.length ? [others] : [])
 }
 
 /** The top line of a cluster without problems. */
@@ -64,18 +64,18 @@ function summary() {
 }
 
 export function drawHealth() {
-  const { findings, topics } = cluster
+  const { findings } = cluster, topics = [...cluster.topics.values()].filter(topic => !topic.internal)
   const lines = findings.map(({ verdict, what, advice, isRemark }) => [isRemark ? "remark" : CLASSES[verdict], what, advice])
   if (findings[0]?.verdict !== "problem") lines.unshift(summary())
   showHealth(lines)
 
   fill($("where"), `node ${cluster.node} of cluster ${cluster.id}`)
-  const records = sum([...topics.values()].map(topic => topic.records.rate()))
+  const records = sum(topics.map(topic => topic.records.rate()))
   const known = text => cluster.received.hasRate ? text : "–"
   const totals = { "records/s": known(short(records)), received: known(`${size(cluster.received.rate())}/s`), sent: known(`${size(cluster.sent.rate())}/s`),
-    "stored, one copy": size(sum([...topics.values()].map(topic => topic.stored))) }
-  const inStore = holdings().get(STORE)
-  if (inStore.bytes) totals["in the object store"] = size(inStore.bytes)
+    "stored, one copy": bounded(sum(topics.map(topic => topic.stored)), topics.some(topic => topic.lacksEnds), size) }
+  const inStore = sum(topics.map(topic => topic.inStore))
+  if (inStore) totals["in the object store"] = size(inStore)
   if (cluster.unstored) totals["oldest unstored record"] = cluster.unstored
   if (cluster.repairs.size) totals.repair = `${size(cluster.repaired.rate())}/s`
   $("totals").replaceChildren(...Object.entries(totals).map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, value))))

@@ -8,7 +8,7 @@ import { GroupsInBrief } from "./groups.js"
 import { drawLegend, Nodes } from "./nodes.js"
 import { url } from "./routes.js"
 import { drawFacts, facts } from "./strip.js"
-import { allTopics, topicTable } from "./topics.js"
+import { allTopics, noTopics, topicTable } from "./topics.js"
 
 const FEW_TOPICS = 6        // these all get a card
 const MOST_CARDS = 4        // among more topics, for the busiest
@@ -23,6 +23,7 @@ export class Home {
   legend = make("ul", { id: "legend" })
   facts = facts()
   grid = make("div", { id: "cards" })
+  invitation = make("p")
   welcome = make("div", { className: "empty" })
   all = make("a", { className: "onward", href: url("topics") })
   table = topicTable()
@@ -48,9 +49,10 @@ export class Home {
 
     this.facts.hidden = !topics.length
     this.welcome.hidden = topics.length > 0
-    if (!topics.length && !this.welcome.firstChild) {
-      this.welcome.append(make("p", {}, `No topics yet. Point a Kafka client at ${cluster.bootstrap}, or send a record from a terminal:`),
-        command("", cluster.commands.greet))
+    if (!topics.length) {
+      this.greeting ??= command("", cluster.commands.greet)
+      fill(this.invitation, `${noTopics()} Point a Kafka client at ${cluster.bootstrap}, or send a record from a terminal:`)
+      arrange(this.welcome, [this.invitation, this.greeting])
     }
     for (const part of this.parts) part.draw()
   }

@@ -1,14 +1,15 @@
 // The page of a node. It shows the view that its URL names. Names and values from the cluster are only ever set as text.
 //
-//   state    connection (asks the node), cluster (what it has said), routes (the URL)
+//   state    connection (asks the node), cluster (what it has said), routes (the URL), record_page, focus
 //   views    home, topics, topic with its records and schemas, groups, group, nodes; health is above all of them
-//   parts    card with a strip for each partition, record_form, record_rows with their values, table, commands, elements
+//   parts    card with a strip for each partition, record_form, record_rows with their values, record_words, table, commands, elements
 //
 // A view has an `element` and a `title`. Its `draw` runs each second, and its `show` gets the URL's parameters.
 
 import { cluster } from "./cluster.js"
 import { watch } from "./connection.js"
 import { $ } from "./elements.js"
+import { keepFocus } from "./focus.js"
 import { Group } from "./group.js"
 import { Groups } from "./groups.js"
 import { drawHealth } from "./health.js"
@@ -50,4 +51,5 @@ function draw() {
 history.scrollRestoration = "manual"  // the browser would try before the view is there
 addEventListener("click", event => event.target.closest("a") && history.replaceState({ scrolled: scrollY }, ""))
 addEventListener("hashchange", () => cluster.id && navigate())
+keepFocus()
 watch(() => view ? draw() : navigate())

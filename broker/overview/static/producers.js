@@ -1,5 +1,6 @@
 // The connections that have written to a topic.
 
+import { cluster } from "./cluster.js"
 import { ask } from "./connection.js"
 import { duration, exact, fill, isolated, make, plural, quiet, section } from "./elements.js"
 import { Table } from "./table.js"
@@ -31,7 +32,7 @@ export class Producers {
     const { answer, refusal } = await ask("producers", { topic: this.topic })
     const producers = answer?.producers ?? [], leftOut = (answer?.producerCount ?? 0) - producers.length
     this.askedMs = performance.now()
-    fill(this.table.empty, refusal ?? answer.problem ?? "No producer is connected.")
+    fill(this.table.empty, refusal ?? answer.problem ?? `No producer is connected${cluster.away.size ? " to the nodes that answer" : ""}.`)
     fill(this.note, leftOut ? `The page has no room for ${plural(leftOut, "more producer")}, which have been idle the longest.` : "")
     this.table.draw(producers)
   }

@@ -3,11 +3,11 @@
 import { make } from "./elements.js"
 import { changed } from "./routes.js"
 
-const MAX_PARTITIONS = 256  // that the node reads together
+export const MAX_PARTITIONS = 256  // that the node reads together
 const MAX_SEARCH_CHARACTERS = 200
 
 /** Parameters that end following, and leave the place to the caller. */
-export const NOWHERE = { before: "", after: "", offset: "", time: "", from: "", follow: "", open: "" }
+export const NOWHERE = { before: "", after: "", offset: "", time: "", from: "", follow: "", open: "", topicId: "" }
 
 const options = pairs => pairs.map(([value, text]) => make("option", { value }, text))
 const labelled = (text, ...fields) => make("label", {}, make("span", {}, text), ...fields)
@@ -58,10 +58,10 @@ export class RecordForm {
 
   #submit() {
     if (!this.element.reportValidity()) return
-    const start = this.start.value, find = this.find.value
+    const start = this.start.value, find = this.find.value.trim()
     const place = { newest: { follow: this.parameters.follow }, oldest: { from: "oldest" }, offset: { offset: this.offset.value.replaceAll(",", "") },
       time: { time: new Date(this.time.value).getTime() } }[start]
-    const target = changed({ ...NOWHERE, ...place, order: start === "newest" ? "" : "oldest", partition: this.partition.value, find, in: find && this.place.value })
+    const target = changed({ ...NOWHERE, ...place, order: start === "newest" ? "" : "oldest", partition: this.partition.value, find, in: find && this.place.value }, this.parameters)
     if (target === location.hash) this.again()
     else location.hash = target
   }

@@ -2,165 +2,283 @@
 
 import { cluster } from "./cluster.js"
 import { ask } from "./connection.js"
-import { exact, fill, make, plural, section } from "./elements.js"
-import { NOWHERE, RecordForm } from "./record_form.js"
+import { fill, make, section } from "./elements.js"
+import { MAX_PARTITIONS, NOWHERE, RecordForm } from "./record_form.js"
+import { joined, PAGE_RECORDS } from "./record_page.js"
 import { RecordRows } from "./record_rows.js"
-import { changed } from "./routes.js"
+import { ofFollowedSearch, ofFollowing, ofListing, ofMissingRecord, ofSearch } from "./record_words.js"
+import { changed, route } from "./routes.js"
 import { bar } from "./table.js"
-import { moment } from "./values.js"
 
-const PAGE_RECORDS = 50
 const SEARCH_MS = 10_000  // then the viewer decides whether to go on
+const RETRY_MS = 3000     // after a refusal, or a page with problems
+const LASTING_REFUSALS = [400, 403]
 
 const pick = (parameters, ...names) => Object.fromEntries(names.filter(name => parameters[name]).map(name => [name, parameters[name]]))
 
+const note = (className, ...children) => make("p", { className }, ...children)
+
 export class Records {
-  /** What is shown: the answers of /browse, joined. Its records run from old to new. */
+  /** What is shown: see record_page.js. */
   page = null
   /** What stands for the reading in progress, or null. An answer to an earlier one is dropped. */
   reading = null
+  /** The ids that the topic's name has had, the latest last. The node's picture and its answers don't change at the same time. */
+  topicIds = []
   form = new RecordForm(() => this.show(this.parameters))
   follow = make("a", { className: "action follow" })
   status = make("span", { role: "status" })
   progress = make("span")
-  button = make("button", { type: "button", className: "action", onclick: () => this.reading ? this.#stop() : this.#read() })
+  button = make("button", { type: "button", className: "action", onclick: () => this.#isBusy ? this.#stop() : this.#read() })
   notes = make("div", { className: "notes" })
   pagers = [0, 1].map(() => make("nav", { className: "pager", ariaLabel: "Pages" }, ...[0, 1, 2, 3].map(() => make("a"))))
 
-  constructor(topic) {
-    this.topic = topic
-    this.rows = new RecordRows(topic, () => this.#drawStatus())
-    this.pagers[1].onclick = event => event.target.href && this.element.scrollIntoView()
+  /** The promise `aboveIsShown` is fulfilled when the parts above the records have their height. */
+  constructor(topic, aboveIsShown) {
+    Object.assign(this, { topic, aboveIsShown })
+    this.rows = new RecordRows(topic, () => this.#nameOpenRecord())
     this.element = section("records", "Records", [this.follow], make("div", { className: "scroll" }, this.form.element,
       make("div", { className: "status" }, this.progress, this.status, this.button, this.pagers[0]), this.notes, this.rows.element, this.pagers[1]))
+    this.element.onclick = event => this.#clicked(event)
   }
 
   /** Read what the URL names. */
-  async show(parameters) {
-    const start = parameters.follow ? {} : pick(parameters, "before", "after", "offset", "time", "from")
-    const isKept = this.keepsPage && !parameters.follow
-    Object.assign(this, { parameters, start, keepsPage: false, query: { topic: this.topic, decode: 1, ...pick(parameters, "partition", "find", "in") } })
+  show(given) {
+    const parameters = { ...given, find: given.find?.trim() }, { follow } = parameters
+    const query = { topic: this.topic, decode: 1, ...pick(parameters, "partition", "find", "in") }
+    const goesOn = Boolean(this.page) && JSON.stringify(query) === JSON.stringify(this.query)
+    const resumes = goesOn && this.isPaused && follow
+    this.isPaused = goesOn && this.parameters.follow && parameters.before === this.page.after
+
+    const start = follow ? {} : pick(parameters, "before", "after", "offset", "time", "from")
+    Object.assign(this, { parameters, query, start, passed: 0, isRecreated: false, missing: null, isLinkPending: Boolean(parameters.open && start.offset) })
     this.form.show(parameters)
-    this.follow.href = changed(parameters.follow ? { ...NOWHERE, before: this.page?.after } : { ...NOWHERE, order: "", follow: 1 })
-    this.follow.classList.toggle("on", Boolean(parameters.follow))
-    this.follow.onclick = () => { this.keepsPage = Boolean(parameters.follow && this.page) }
-    fill(this.follow, parameters.follow ? "Stop following" : "Follow live")
-    if (isKept) return this.#stop()
+    if (this.isPaused || resumes) {
+      this.reading = this.seenState = null
+      return this.#nameOpenRecord()
+    }
+
     this.isBackward = !(start.after || start.offset || start.time || start.from === "oldest")
-    this.page = this.seenEnds = null
     this.element.style.minHeight = `${this.element.offsetHeight}px`  // or the window would jump while the table is empty
-    this.rows.draw([], parameters)
-    if (!await this.#read()) return
-    this.element.style.minHeight = ""
-    const [first] = this.rows.rows.values()
-    if (parameters.open && String(first?.record.offset) === parameters.offset) first.toggle()
+    this.#showPage(null)
+    this.#read()
   }
 
   close() { this.reading = null }
 
   /** Called each second. */
   draw() {
-    const topic = cluster.topics.get(this.topic), ends = topic?.chains.map(chain => chain.open[3]).join()
+    const topic = cluster.topics.get(this.topic), isDeleted = this.isListed && !topic
+    this.isListed = Boolean(topic)
     this.form.offerPartitions(topic?.partitions ?? 0)
-    const mayHaveNews = !topic || ends !== this.seenEnds || this.page?.newer || this.page?.problems.length || this.refusal
-    if (this.parameters.follow && mayHaveNews && !this.reading && !this.rows.hasOpenRow) {
-      this.seenEnds = ends
-      this.#readNews()
-    }
+
+    if (topic) this.#noticeTopic(topic.id)
+    if (isDeleted) this.show(this.parameters)
+    if (!this.reading && !this.rows.hasOpenRow) this.#keepUp()
     this.#drawStatus()
   }
 
-  #stop() {
-    this.reading = null
-    this.#drawStatus()
-  }
+  get #isBusy() { return Boolean(this.reading && !this.reading.isQuiet) }
 
   get #left() { return this.isBackward ? this.page.older : this.page.newer }
 
   get #canGoOn() { return !this.page || (this.page.records.length < PAGE_RECORDS && this.#left > 0) }
 
-  /** Ask until the page is full, or the topic or the time is at its end. False if something else was asked for meanwhile. */
-  async #read() {
-    const reading = this.reading = {}, until = performance.now() + SEARCH_MS
-    this.refusal = null
+  get #firstPartition() { return parseInt(this.query.partition ?? 0) }
+
+  get #chains() { return cluster.topics.get(this.topic)?.chains ?? [] }
+
+  /** A text that changes when records come or go. */
+  get #state() { return this.#chains.map(({ start, open, hasLeader }) => [start, open[3], hasLeader]).join() }
+
+  /** Start again if the name now belongs to another topic. The old one's offsets mean nothing in it. */
+  #noticeTopic(id) {
+    if (this.topicIds.includes(id) || this.topicIds.push(id) === 1) return
+
+    history.replaceState(history.state, "", changed({ ...NOWHERE, ...pick(this.parameters, "follow", "from") }, this.parameters))
+    this.page = null
+    this.show(route().parameters)
+    this.isRecreated = true
+  }
+
+  /** Read again if what is shown may no longer be true. A full page and a search stay as they are, unless they are followed. */
+  #keepUp() {
+    const { page, parameters: { find, follow } } = this
+    const isChanged = this.#state !== this.seenState || (!this.isListed && cluster.topicsLeftOut > 0)
+    const isRetryDue = performance.now() - this.answeredMs > RETRY_MS
+
+    if (!page) {
+      const mayPass = this.refusal?.status === 404 ? isChanged || (this.isListed && isRetryDue) : isRetryDue
+      if (mayPass && !LASTING_REFUSALS.includes(this.refusal?.status) && !this.isStopped) this.#read({ isQuiet: true })
+    } else if (follow) {
+      if (isChanged || page.newer || page.problems.length || this.refusal) this.#readNews()
+    } else if (!this.isPaused && !(find && page.searched)) {
+      const isFull = page.records.length === PAGE_RECORDS
+      const isOutdated = page.problems.length || this.refusal ? isRetryDue : isChanged && !isFull && !this.#left
+      if (isOutdated) this.#read({ isQuiet: true, anew: isFull && this.isBackward ? { before: page.after } : this.start })
+    }
+  }
+
+  #stop() {
+    this.isStopped = true
+    this.#finish()
+  }
+
+  #finish() {
+    this.reading = null
+    this.element.style.minHeight = ""
+    this.#drawStatus()
+  }
+
+  /** The node's answer, or null if there is none to show. */
+  async #ask(reading, parameters) {
+    const state = this.#state, { answer, refusal, status } = await ask("browse", { ...this.query, ...parameters })
+    if (answer && reading === this.reading) this.#noticeTopic(answer.topicId)
+    if (reading !== this.reading || (reading.isQuiet && this.rows.hasOpenRow)) return null
+    if (answer && answer.topicId !== this.topicIds.at(-1)) return null
+
+    Object.assign(this, { seenState: state, answeredMs: performance.now(), refusal: answer ? null : { text: refusal, status } })
+    if (status === 404) this.#showPage(null)
+    return answer ?? null
+  }
+
+  /** Ask until the page is full, or the topic or the time is at its end. With `anew`, a page that starts there replaces the present one. */
+  async #read({ isQuiet = false, anew = null } = {}) {
+    const reading = this.reading = { isQuiet }, until = performance.now() + SEARCH_MS, { isBackward } = this
+    this.isStopped = false
+    this.answeredMs = performance.now()
+    if (!isQuiet) this.refusal = null
+
+    let page = anew ? null : this.page
     do {
       this.#drawStatus()
-      const { page, isBackward } = this, start = !page ? this.start : pick(page, isBackward ? "before" : "after")
-      const { answer, refusal } = await ask("browse", { ...this.query, ...start, limit: PAGE_RECORDS - (page?.records.length ?? 0) })
-      if (reading !== this.reading) return false
-      this.refusal = refusal
+      const start = page ? pick(page, isBackward ? "before" : "after") : anew ?? this.start
+      const answer = await this.#ask(reading, { ...start, limit: PAGE_RECORDS - (page?.records.length ?? 0) })
       if (!answer) break
-      this.#take(answer, isBackward)
+      page = page ? joined(page, answer, { isOlder: isBackward, firstPartition: this.#firstPartition }) : answer
+      this.#showPage(page)
       if (!answer.searched) break
     } while (this.#canGoOn && performance.now() < until)
-    this.#stop()
-    return true
-  }
 
-  /** A search goes through all new records. Without one, the newest page is all that could be shown. */
-  async #readNews() {
-    const reading = this.reading = { isQuiet: true }, goesOn = this.query.find && this.page
-    const { answer, refusal } = await ask("browse", { ...this.query, ...goesOn ? pick(this.page, "after") : {} })
     if (reading !== this.reading) return
-    this.refusal = refusal
-    if (this.rows.hasOpenRow) this.seenEnds = null
-    else if (answer) {
-      if (!goesOn) this.page = null
-      this.#take(answer, false, true)
-    }
-    this.#stop()
+    this.#finish()
+    if (page && this.isLinkPending) this.#openLinkedRecord()
   }
 
-  /** Join an answer to one end of the page. */
-  #take(answer, isOlder, isNews = false) {
-    const { page } = this, [old, young] = isOlder ? [answer, page] : [page, answer]
-    this.page = !page ? answer : { records: [...old.records, ...young.records], ...pick(old, "before"), ...pick(young, "after"), older: old.older, newer: young.newer,
-      searched: page.searched + answer.searched, reached: answer.reached ?? page.reached, problems: [...new Set([...isNews ? [] : page.problems, ...answer.problems])] }
-    const { records } = this.page, places = this.page.before.split("."), first = parseInt(this.query.partition ?? 0)
-    for (const { partition, offset } of records.splice(0, Math.max(0, records.length - PAGE_RECORDS))) {
-      places[partition - first] = offset + 1
-      this.page.older++
+  /** A search goes through all new records. Without one, the node sends the last of them, and counts the others. */
+  async #readNews() {
+    const reading = this.reading = { isQuiet: true }, { find } = this.query
+    const answer = await this.#ask(reading, { [find ? "after" : "since"]: this.page.after })
+    if (answer && !find && answer.older) {
+      this.passed += answer.older
+      this.#showPage(answer, true)  // a page has no holes
+    } else if (answer) {
+      this.#showPage(joined({ ...this.page, problems: [] }, answer, { isOlder: false, firstPartition: this.#firstPartition }), true)
     }
-    this.page.before = places.join(".")
-    if (this.parameters.follow) this.follow.href = changed({ ...NOWHERE, before: this.page.after })
-    this.rows.draw(this.parameters.order === "oldest" ? records : records.toReversed(), this.parameters, isNews)
+    if (reading === this.reading) this.#finish()
+  }
+
+  #showPage(page, isNews = false) {
+    const records = page?.records ?? []
+    this.page = page
+    this.rows.draw(this.parameters.order === "oldest" ? records : records.toReversed(), { ...this.parameters, topicId: page?.topicId }, isNews)
+  }
+
+  /** Open the record of a link and scroll to it, or to the reason why it is missing. */
+  async #openLinkedRecord() {
+    const { page, parameters } = this, [first] = this.rows.rows.values(), wasMissing = this.missing
+    const isFound = String(first?.record.offset) === parameters.offset && (parameters.topicId ?? page.topicId) === page.topicId
+    this.isLinkPending = !isFound
+    this.missing = isFound ? null : ofMissingRecord(page, parameters)
+    if (isFound && !first.details) first.toggle()
+    this.#drawStatus()
+    if (wasMissing) return
+
+    await this.aboveIsShown
+    if (parameters !== this.parameters) return
+    const target = isFound ? first.element : this.notes
+    target.scrollIntoView()
+    if (isFound) first.opener.focus({ preventScroll: true })
+  }
+
+  /** While a record is open, the address bar has its link. */
+  #nameOpenRecord() {
+    history.replaceState(history.state, "", this.rows.lastOpened?.link ?? changed({ open: "", topicId: "" }, this.parameters))
+    this.#drawStatus()
+  }
+
+  #clicked(event) {
+    const link = event.target.closest("a[href]")
+    if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return
+
+    if (link.parentElement === this.pagers[1]) {
+      this.element.scrollIntoView()
+      this.pagers[0].children[[...this.pagers[1].children].indexOf(link)].focus({ preventScroll: true })
+    }
+    if (link.hash === location.hash) {  // the browser would do nothing
+      event.preventDefault()
+      this.show(route().parameters)
+    }
   }
 
   #summary() {
     const { page, parameters: { find, follow, order } } = this
-    if (!page) return this.reading ? find ? "Searching…" : "Reading…" : ""
-    const count = page.records.length, all = page.searched + this.#left
-    if (follow && this.rows.hasOpenRow) return "Following waits while a record is open."
-    if (follow && !find) return count ? "Following: new records appear at the top." : "Following: no records yet."
-    if (!find) return count ? `${plural(count, "record")}, the ${order === "oldest" ? "oldest" : "newest"} first.` : page.older || page.newer ? "No records from here on." : "No records."
-    const found = `${count ? exact(count) : "No"} ${count === 1 ? "match" : "matches"}`
-    if (follow) return `Following: ${count < PAGE_RECORDS ? found.toLowerCase() : `the last ${found}`} in ${plural(page.searched, "offset")}.${page.newer ? ` ${exact(page.newer)} new ones are still to be searched.` : ""}`
-    if (!this.#left) return `${found} in ${plural(all, "offset")}. The search has reached the ${this.isBackward ? "oldest" : "newest"} record.`
-    return `${found} in ${exact(page.searched)} of ${plural(all, "offset")}${page.reached === null ? "" : `, ${this.isBackward ? "back" : "up"} to ${moment(page.reached).slice(0, -4)}`}.`
+    if (!page) return this.#isBusy ? find ? "Searching…" : "Reading…" : ""
+    if (!follow) return find ? ofSearch(page, this.isBackward) : ofListing(page, order)
+    if (this.rows.hasOpenRow) return "Following waits while a record is open."
+    return find ? ofFollowedSearch(page) : ofFollowing(page, this.passed, this.#chains.some(chain => chain.hidden.length))
   }
 
   #drawStatus() {
-    const { page, parameters: { find, follow, order } } = this, isBusy = Boolean(this.reading && !this.reading.isQuiet)
+    const { page, parameters } = this, { find, follow } = parameters, isBusy = this.#isBusy
+    this.follow.href = changed(follow ? { ...NOWHERE, before: page?.after } : { ...NOWHERE, order: "", follow: 1 }, parameters)
+    this.follow.classList.toggle("on", Boolean(follow))
+    fill(this.follow, follow ? "Stop following" : "Follow live")
+
     this.status.ariaLive = isBusy || follow ? "off" : "polite"
     fill(this.status, this.#summary())
     fill(this.progress, find && page && !follow ? bar(page.searched / (page.searched + this.#left || 1)) : "")
-    this.button.hidden = isBusy ? !find : Boolean(follow) || !this.#canGoOn
+    this.button.hidden = isBusy ? !find && document.activeElement !== this.button : Boolean(follow) || !this.#canGoOn
     fill(this.button, isBusy ? "Stop" : !page ? "Try again" : find ? "Search further" : "Read further")
-    const isHeld = cluster.transactions.some(each => each.heldBack && each.topics.includes(this.topic))
-    fill(this.notes, ...this.refusal ? [make("p", { className: "bad", role: "alert" }, this.refusal)] : [],
-      ...(page?.problems ?? []).map(text => make("p", { className: "warn" }, text)),
-      isHeld ? make("p", { className: "quiet" }, "A transaction is open. Records from its start on appear once it has ended.") : null)
 
-    const steps = [["Newest", {}], ["Newer", page && { after: page.after }], ["Older", page?.older && { before: page.before }], ["Oldest", { from: "oldest" }]]
-    if (page && !page.newer && !this.#hasGrown(page)) steps[1][1] = null
-    if (order === "oldest") steps.reverse()
+    this.#drawNotes()
+    this.#drawPagers()
+  }
+
+  #drawNotes() {
+    const isHeld = cluster.transactions.some(each => each.heldBack && each.topics.includes(this.topic))
+    fill(this.notes,
+      this.isRecreated ? note("warn", "This topic was deleted and created again. These are the records of the new one.") : null,
+      this.missing ? note("warn", this.missing) : null,
+      this.refusal ? make("p", { className: "bad", role: "alert" }, this.refusal.text) : null,
+      ...(this.page?.problems ?? []).map(text => note("warn", text)),
+      isHeld ? note("quiet", "A transaction is open. Records from its start on appear once it has ended.") : null,
+      this.#widerSearch())
+  }
+
+  /** The offer to search everything, or null if this is no search in a part. */
+  #widerSearch() {
+    const { parameters, query, start } = this, partitions = cluster.topics.get(this.topic)?.partitions
+    const isPart = (query.partition && partitions !== 1) || start.before || start.after || Number(start.offset) || start.time
+    if (!query.find || !isPart) return null
+
+    const href = changed({ ...NOWHERE, ...pick(parameters, "follow"), partition: "", order: "" }, parameters)
+    const offer = partitions > MAX_PARTITIONS ? `Search all of partitions 0 to ${MAX_PARTITIONS - 1}` : "Search the whole topic"
+    return note("quiet", "This search covers only a part of the topic. ", make("a", { href }, offer))
+  }
+
+  #drawPagers() {
+    const { page, parameters } = this, hasNewer = page && (page.newer || this.#hasGrown(page))
+    const steps = [["Newest", {}], ["Newer", hasNewer && { after: page.after }], ["Older", page?.older && { before: page.before }], ["Oldest", { from: "oldest" }]]
+    if (parameters.order === "oldest") steps.reverse()
+
     for (const pager of this.pagers) {
       steps.forEach(([text, start], at) => {
         const link = pager.children[at]
         fill(link, ["", "‹ ", "", ""][at] + text + ["", "", " ›", ""][at])
-        if (start) link.href = changed({ ...NOWHERE, ...start, ...text.endsWith("est") ? { order: start.from } : {} })
+        link.tabIndex = start ? 0 : -1  // it keeps the focus while the next page loads
+        if (start) link.href = changed({ ...NOWHERE, ...start, ...text.endsWith("est") ? { order: start.from } : {} }, parameters)
         else link.removeAttribute("href")
-        link.onclick = () => { if (link.hash === location.hash) this.show(this.parameters) }
       })
     }
     this.pagers[1].hidden = (page?.records.length ?? 0) < PAGE_RECORDS / 2
@@ -168,7 +286,6 @@ export class Records {
 
   /** Whether a partition has offsets after the page by now. */
   #hasGrown(page) {
-    const chains = cluster.topics.get(this.topic)?.chains ?? [], first = parseInt(this.query.partition ?? 0)
-    return page.after.split(".").some((place, at) => chains[first + at]?.open[3] > Number(place))
+    return page.after.split(".").some((place, at) => this.#chains[this.#firstPartition + at]?.open[3] > Number(place))
   }
 }

@@ -18,12 +18,13 @@ export function url(kind, name = null, parameters = {}) {
   return `#/${kind}${name === null ? "" : `/${encodeURIComponent(name)}`}${query && `?${query}`}`
 }
 
-/** The present URL with other values for some parameters. */
-export function changed(changes) {
-  const { kind, name, parameters } = route()
+/** The present URL with other values for some of its parameters, or for some of the given ones. */
+export function changed(changes, parameters = route().parameters) {
+  const { kind, name } = route()
   return url(kind, name, { ...parameters, ...changes })
 }
 
-export const topicLink = name => make("a", { href: url("topics", name) }, name)
+/** A long name breaks after its dots. */
+export const topicLink = name => make("a", { href: url("topics", name) }, ...name.split(/(?<=\.)/).flatMap((part, at) => at ? [make("wbr"), part] : [part]))
 
 export const groupLink = name => make("a", { href: url("groups", name) }, isolated(name))

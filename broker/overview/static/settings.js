@@ -20,6 +20,8 @@ export class Settings {
   settings = []
   showsAll = false
   askedMs = -Infinity
+  /** Fulfilled once the first answer is shown. */
+  isShown = new Promise(resolve => { this.onShown = resolve })
   table = new Table([
     { head: "setting", cell: setting => setting.name },
     { head: "value", cell: setting => [isolated(setting.value ?? "–"), " ", quiet(inWords(setting))] },
@@ -41,6 +43,7 @@ export class Settings {
     this.settings = answer?.settings ?? []
     fill(this.table.empty, refusal ?? answer.problem ?? "")
     this.#show()
+    this.onShown()
   }
 
   #toggle() {

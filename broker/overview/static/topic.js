@@ -13,6 +13,12 @@ import { drawFacts, facts } from "./strip.js"
 
 const PARTITIONS_SHOWN = 8
 
+function whyMissing() {
+  if (cluster.topicsLeftOut) return "The page has no segments of this topic."
+  if (!cluster.hasController) return "Whether this topic exists can't be known now, since this node reaches no controller."
+  return "There is no such topic, or you may not see it."
+}
+
 export class Topic {
   legend = make("ul", { id: "legend" })
   place = make("div", { className: "halves" })
@@ -20,10 +26,10 @@ export class Topic {
 
   constructor(name) {
     this.name = this.title = name
-    this.records = new Records(name)
     this.producers = new Producers(name)
     this.schemas = new Schemas(name)
     this.settings = new Settings(name)
+    this.records = new Records(name, this.settings.isShown)
     this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts),
       this.settings.element, this.records.element, this.schemas.element, this.producers.element,
       section("commands", "In a terminal", [], make("div", { className: "empty" }, commandsAbout({ topic: name }))))
@@ -45,7 +51,7 @@ export class Topic {
       fill(this.count, plural(topic.partitions, "partition"))
       this.card.draw()
     } else {
-      fill(this.place, make("p", { className: "empty" }, cluster.topicsLeftOut ? "The page has no segments of this topic." : "There is no such topic, or you may not see it."))
+      fill(this.place, make("p", { className: "empty" }, whyMissing()))
     }
     drawLegend(this.legend)
     drawFacts(this.facts)

@@ -1,7 +1,7 @@
 // How a record's bytes are shown: as text, as formatted JSON, or as binary. Each is `{ size, isCut }` with `text` or `hex`, or null.
 // One that names a schema also has `decoded`: `{ schema, type, text, isCut }`.
 
-import { copier, exact, make, quiet, size } from "./elements.js"
+import { boundary, copier, make, plural, quiet, size } from "./elements.js"
 
 const LINE_CHARACTERS = 240
 const LINE_BYTES = 24
@@ -53,9 +53,11 @@ export function inLine(data, find, ifNull = "null") {
   if (data.decoded) return [tag(FORMATS.get(data.decoded.type)), " ", ...inLine({ ...data.decoded, size: data.size || 1 }, find)]
   if (!data.size) return [tag("empty")]
   if (data.hex !== undefined) return [tag(`binary, ${size(data.size)}`), " ", data.hex.slice(0, 2 * LINE_BYTES).match(/../g).join(" "), data.size > LINE_BYTES ? " …" : ""]
-  const text = data.text.replace(/\s*[\n\r]\s*/g, " "), match = finder(text, find)(0), start = match > 2 * BEFORE_MATCH ? match - BEFORE_MATCH : 0
-  const isCut = data.isCut || text.length > start + LINE_CHARACTERS
-  return [...isCut ? [tag(size(data.size)), " "] : [], start ? "…" : "", ...marked(text.slice(start, start + LINE_CHARACTERS), find), isCut ? "…" : ""]
+  const text = data.text.replace(/\s*[\n\r]\s*/g, " "), match = finder(text, find)(0)
+  const start = match > 2 * BEFORE_MATCH ? boundary(text, match - BEFORE_MATCH) : 0
+  const end = boundary(text, Math.min(start + LINE_CHARACTERS, text.length - (data.isCut ? 1 : 0)))  // the node may have cut the last one
+  const isCut = data.isCut || end < text.length
+  return [...isCut ? [tag(size(data.size)), " "] : [], start ? "…" : "", ...marked(text.slice(start, end), find), isCut ? "…" : ""]
 }
 
 /** The tokens of an object or array, or else null. They stay as they were written: parsing would round large numbers. */
@@ -108,7 +110,7 @@ export function inFull(data, find, ifNull = "null") {
   const block = isBinary ? make("pre", { className: "dump" }, dump(data.hex)) : tokens ? formatted(tokens, find) : make("pre", {}, ...marked(data.text, find))
   const isPart = data.isCut || (isBinary && data.size > MAX_DUMPED_BYTES)
   block.tabIndex = 0  // it may scroll
-  return [make("p", {}, quiet(`${isBinary ? "binary" : tokens ? "JSON" : "text"}, ${exact(data.size)} bytes${isPart ? ", of which this is the beginning" : ""}`),
+  return [make("p", {}, quiet(`${isBinary ? "binary" : tokens ? "JSON" : "text"}, ${plural(data.size, "byte")}${isPart ? ", of which this is the beginning" : ""}`),
     data.isCut ? null : copier(data.text ?? data.hex, block)), block]
 }
 

@@ -126,16 +126,18 @@ async def test_a_topics_map_draws_the_newest_segments_and_sums_up_the_others(ben
     monkeypatch.setattr(segment_map, "MAX_SEALED_SHOWN", 2)
     monkeypatch.setattr(segment_map, "MAX_PARTITIONS_OF_TOPIC", 2)
     activity = await polled(bench)
-    config = config_of(bench)(bench.image.topic("t"))
+    topic = bench.image.topic("t")
+    config = config_of(bench)(topic)
 
-    text = run_to_end(SegmentMap(bench.image, activity, config_of(bench)).topic(bench.image.topic("t")))
+    text = run_to_end(SegmentMap(bench.image, activity, config_of(bench)).topic(topic, is_internal=False))
 
     usual = {"copies": 2, "hasLeader": True, "gaps": [], "hidden": []}
     first = {"start": 4, "open": [4, 1, 300, 307, 70, [1, 2]], "inSync": [1, 2], "older": [[[1, 2], 1, 1000]]}
     first["sealed"] = [[2, 2, 100, 200, 1000, [2, 1]], [3, 1, 200, 300, 1000, [1, 2]]]
     second = {"start": 0, "open": [2, 2, 100, 102, 20, [2]], "inSync": [2], "older": []}
     second["sealed"] = [[1, 1, 0, 100, 1000, [1, 2]]]
-    facts = {"internal": False, "partitions": 3, "full": [config.max_segment_entries, config.segment_bytes]}
+    facts = {"id": topic.id.hex(), "internal": False, "partitions": 3}
+    facts["full"] = [config.max_segment_entries, config.segment_bytes]
     assert (json.loads(text), " " in text) == (facts | {"chains": [usual | first, usual | second]}, False)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.external.browser import CHROMIUM, browser_page
+from support.external.browser import CHROMIUM, browser_page, see
 from support.external.nginx import NGINX, running_nginx
 from support.processes.broker_process import BrokerProcess, free_address
 from support.processes.pages import snippets
@@ -50,3 +50,34 @@ def test_the_page_works_under_a_proxys_name_and_path(tmp_path: Path) -> None:
             assert "http.public.names" in refused.text()
     finally:
         node.kill()
+
+
+def test_following_outlasts_a_restart_behind_a_proxy_and_the_page_says_who_has_answered(tmp_path: Path) -> None:
+    bootstrap, proxy = free_address(), free_address()
+    logins = {"listeners": f"SASL_PLAINTEXT://{bootstrap}", "first.user": "admin", "first.password": PASSWORD}
+    node = BrokerProcess(tmp_path, {"listen": None, **logins}).start()
+    server = f"server {{ listen {proxy}; {STRIPPING} }}".replace("127.0.0.1:9094", node.http)
+
+    def send(value: str) -> None:
+        with Producer(bootstrap, sasl_plain_username="admin", sasl_plain_password=PASSWORD) as producer:
+            producer.send("orders", value)
+
+    try:
+        with (
+            running_nginx(tmp_path / "nginx", server, proxy),
+            browser_page(may_be_refused=True, http_credentials={"username": "admin", "password": PASSWORD}) as page,
+        ):
+            send("before")
+            page.goto(f"http://{proxy}/tools/mq/#/topics/orders?follow=1")
+            see(page, ".record", "before")
+
+            node.kill()
+            see(page, "#health .bad", "A proxy answered with status 502.")
+
+            node.start()
+            send("after")
+            see(page, ".record", "after")
+            assert page.locator("td.value").all_inner_texts() == ["after", "before"]
+    finally:
+        if node.is_up:
+            node.kill()

@@ -38,11 +38,6 @@ ENDS_FORWARDS = """elements => elements.map(element => {
   const left = at => (range.setStart(text, at), range.setEnd(text, at + 1), range.getBoundingClientRect().left)
   return left(text.length - 3) < left(text.length - 2)
 })"""
-#: The links that the page offers when it loses its node. A real loss would also put errors on the console.
-OTHER_PAGES = """async () => {
-  (await import("/health.js")).showOtherPages()
-  return [...document.querySelectorAll("#health a")].map(link => link.href)
-}"""
 
 
 def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tmp_path: Path) -> None:
@@ -86,9 +81,6 @@ def test_the_page_shows_segments_replicas_records_lag_and_nodes_that_are_down(tm
         see("#lag-chart li", HOSTILE)
         assert page.locator("img").count() == 0
         page.click("#bar [href='#/']")
-
-        other_pages = [f"http://{nodes.nodes[node_id].http}/#/" for node_id in (2, 3)]
-        eventually(lambda: page.evaluate(OTHER_PAGES) == other_pages)
 
         background = "getComputedStyle(document.body).backgroundColor"
         light = page.evaluate(background)

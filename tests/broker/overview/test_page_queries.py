@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from support.nodes.reports import Viewer, services_of
 
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.overview import pages
 from walrusmq.broker.overview.pages import SECURITY_HEADERS, OverviewPages
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, Meters, Quota
@@ -48,11 +49,13 @@ class Page:
         self.bench, self.error = bench.build(**settings), None
         bench.create("t", 1, partitions=3)
         bench.create("u", 1)
+        bench.create(OFFSETS_TOPIC, 1)
         monkeypatch.setattr(pages, "ViewersThread", lambda: self)
         monkeypatch.setattr(pages, "Viewer", lambda *_: None)
         monkeypatch.setattr(pages, "RecordPageRequest", self.browse)
 
         more = {"access_of": lambda *_: Rights(*hidden), "registry": None, "meters": Meters(), "failovers": None}
+        more["proposer"] = SimpleNamespace(controller_id=1)
         more["cluster"] = SimpleNamespace(call=None)
         self.pages = OverviewPages(services_of(bench, knows_clients=knows_clients, **more), None, None)
 

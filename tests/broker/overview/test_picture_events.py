@@ -152,6 +152,7 @@ async def test_the_first_event_has_everything(bench, page):
         "topicsLeftOut": 0,
         "topics": {
             "t": {
+                "id": bench.image.topic("t").id.hex(),
                 "internal": False,
                 "partitions": 2,
                 "full": [LogConfig().max_segment_entries, LogConfig().segment_bytes],

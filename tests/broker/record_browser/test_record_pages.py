@@ -115,6 +115,20 @@ async def test_a_page_begins_at_an_offset_or_a_time_and_merges_partitions_by_tim
         assert texts(await browse(node, partition=1, offset=0)) == ["117", "119"]
 
 
+async def test_following_takes_the_last_new_records_of_all_partitions_and_counts_the_rest(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 3, retention_ms="-1")
+        await put_whole_records(wire, [(9000, None, b"seen", ())], 2)
+        seen = (await browse(node))["after"]
+        assert texts(await browse(node, since=seen)) == []
+
+        await put_whole_records(wire, [(5000 + at, None, b"fast %d" % at, ()) for at in range(9)], 0)
+        await put_whole_records(wire, [(100 - at, None, b"old %d" % at, ()) for at in range(2)], 1)
+        news = await browse(node, since=seen, limit=5)
+        assert texts(news) == ["old 0", "old 1", "fast 6", "fast 7", "fast 8"]
+        assert (news["older"], news["before"], news["after"]) == (6, "6.0.1", "9.2.1")
+
+
 async def test_a_search_that_runs_out_of_time_says_how_far_it_got(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -213,7 +227,8 @@ async def test_a_partition_without_a_leader_keeps_its_place_in_the_cursor(tmp_pa
         await until(lambda: not nodes[0].image.is_live(3))
         page = await browse(nodes[0], after="0.0.0")
         assert (texts(page), page["problems"]) == (["record"], [f"Partition {led[3]} can't be read: it has no leader."])
-        assert (await browse(nodes[0], before="7.7.7"))["after"].split(".")[led[3]] == "7"
+        for cursor in ("before", "since"):
+            assert (await browse(nodes[0], {cursor: "7.7.7"}))["after"].split(".")[led[3]] == "7"
 
 
 async def test_records_in_the_object_store_are_searched(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from support.metadata.image_commands import topic_id
 from support.nodes.bench import Bench
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
@@ -38,7 +39,7 @@ class Viewer:
 
 def services_of(bench: Bench, **more: Any) -> SimpleNamespace:
     """What handlers know of a node, as far as the bench has it."""
-    led = SimpleNamespace(log_config=lambda _: LogConfig())
+    led = SimpleNamespace(log_config=lambda _: LogConfig(), is_reserved=is_internal)
     return SimpleNamespace(**bench.parts._asdict() | {"led": led} | more)
 
 
