@@ -268,8 +268,8 @@ groups:
     labels:
       severity: info
     annotations:
-      summary: '{{ $labels.consumergroup }} has committed nothing in {{ or $value `some` }} partitions of {{ $labels.topic }}.'
-      description: No lag alert covers them. If the group should have read records there, it may fail at the first one.
+      summary: The lag of {{ $labels.consumergroup }} is unknown in {{ or $value `some` }} of the partitions of {{ $labels.topic }}.
+      description: They have no commit or no leader, so no lag alert covers them. A running group may fail at their first record.
 - name: walrusmq-recording
   rules:
   - record: instance:walrus_disk_free:ratio
