@@ -28,6 +28,7 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
+from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
 QUICK: dict[str, Any] = {"remote_snapshot_interval_ms": 200, "offsets_topic_num_partitions": 2}
@@ -63,13 +64,14 @@ async def seal(node: Node, topic: str = "t") -> None:
 async def values(node: Node) -> list[bytes | None]:
     """All of topic ``t``. A segment may have to be downloaded first."""
     found: list[tuple[int, bytes | None]] = []
+    offset = 0
     async with await Wire.to(node) as wire, asyncio.timeout(PATIENCE_S):
         while True:
-            offset = found[-1][0] + 1 if found else 0
             data = only_partition(await wire.ask(fetch("t", offset, max_wait_ms=200), 12))
             assert data.error_code == 0
-            found += found_in(data)
-            if found and found[-1][0] + 1 == data.high_watermark:
+            found += [each for each in found_in(data) if each[0] >= offset]
+            offset = max([offset, *(batch.header.last_offset + 1 for batch in decode_batches(data.records or b""))])
+            if found and offset == data.high_watermark:
                 assert all(earlier[0] < later[0] for earlier, later in pairwise(found))
                 return [value for _, value in found]
 

@@ -28,7 +28,13 @@ def found_in(data: Any) -> Found:
     records = data.records or b""
     if isinstance(records, FileRegion):
         records = native.pread(records.handle.fd, records.size, records.position)
-    return [(record.offset, record.value) for batch in decode_batches(records) for record in batch.records]
+    batches = [batch for batch in decode_batches(records) if not _closes_gap(batch)]
+    return [(record.offset, record.value) for batch in batches for record in batch.records]
+
+
+def _closes_gap(batch: Any) -> bool:
+    """Whether the node has made up this marker, to lead a consumer over offsets without records."""
+    return batch.header.is_control and batch.header.producer_id < 0
 
 
 async def read_all(wire: Wire, topic: str, *, partition: int = 0, offset: int = 0, max_bytes: int = 1 << 20) -> Found:

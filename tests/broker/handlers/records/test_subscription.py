@@ -235,7 +235,7 @@ def from_each(entries: list[FetchPartition], **how: int) -> FetchRequest:
 
 def count_calls(monkeypatch: pytest.MonkeyPatch, cls: type, name: str) -> list[Any]:
     calls, method = [], getattr(cls, name)
-    monkeypatch.setattr(cls, name, lambda *arguments: calls.append(arguments) or method(*arguments))
+    monkeypatch.setattr(cls, name, lambda *given, **named: calls.append(given) or method(*given, **named))
     return calls
 
 
@@ -249,7 +249,7 @@ async def test_idle_partitions_are_neither_decoded_nor_read(
         await wire.ask(from_each(entries), version)
         entries[7].fetch_offset = 1
         chance.shuffle(entries)
-        reads = count_calls(monkeypatch, fetch_reads, "read_records")
+        reads = count_calls(monkeypatch, fetch_reads, "read_for_consumer")
         decoded = count_calls(monkeypatch, PackedArray, "__getitem__")
         answers = answers_in(await wire.ask(from_each(entries), version))
     assert list(answers) == [("t", entry.partition) for entry in entries]
@@ -261,16 +261,16 @@ async def test_records_that_arrive_between_two_slices_of_a_read_end_the_wait(
     node: Node, batches: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first partition gets a batch after it was read. For two batches, the last partition has the other one."""
-    batch, read = batch_of(b"x"), fetch_reads.read_records
+    batch, read = batch_of(b"x"), fetch_reads.read_for_consumer
 
-    def append_and_read(partition: Partition, *arguments: Any) -> Any:
+    def append_and_read(partition: Partition, *arguments: Any, **named: Any) -> Any:
         if partition.index == 200:
             for index in [0, 299][:batches]:
                 node.led.find("t", index, -1).append(memoryview(bytearray(batch)), node.clock.now_ms())
-            monkeypatch.setattr(fetch_reads, "read_records", read)
-        return read(partition, *arguments)
+            monkeypatch.setattr(fetch_reads, "read_for_consumer", read)
+        return read(partition, *arguments, **named)
 
-    monkeypatch.setattr(fetch_reads, "read_records", append_and_read)
+    monkeypatch.setattr(fetch_reads, "read_for_consumer", append_and_read)
     monkeypatch.setattr(time_slicer, "SLICE_S", 0)
     request = from_each([at(index, 0) for index in range(300)], max_wait_ms=FOREVER_MS, min_bytes=batches * len(batch))
     async with await Wire.to(node) as wire:
@@ -409,7 +409,7 @@ async def test_a_consumer_that_has_caught_up_is_read_for_only_once_its_min_bytes
         entry.current_leader_epoch = entry.last_fetched_epoch = partition.leader_epoch
         batch = batch_of(b"y")
         session = {"session_id": first.session_id, "session_epoch": 1 if has_session else -1}
-        reads = count_calls(monkeypatch, fetch_reads, "read_records")
+        reads = count_calls(monkeypatch, fetch_reads, "read_for_consumer")
         wire.send(from_each([entry], max_wait_ms=FOREVER_MS, min_bytes=len(batch) + 1, **session), 12)
         await until(lambda: node.services.fetches.waiting)
 
