@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from walrusmq.protocol.acls import WILDCARD, Acl, PatternType, ResourceType
+from walrusmq.protocol.acls import WILDCARD, Acl, AclFilter, PatternType, ResourceType
 from walrusmq.protocol.errors import InvalidRequest, PolicyViolation
 from walrusmq.protocol.primitives import Array, Int8, String
 from walrusmq.protocol.schema import field, message, struct
@@ -87,6 +87,18 @@ class Acls:
         patterns = [(PatternType.LITERAL, name), (PatternType.LITERAL, WILDCARD)]
         patterns += [(PatternType.PREFIXED, name[:length]) for length in self._prefix_lengths if length <= len(name)]
         return filter(None, (self._by_pattern.get((resource_type, *pattern)) for pattern in patterns))
+
+    def candidates(self, wanted: AclFilter) -> list[Acl]:
+        """The rules that a filter may match. If it names a resource or a principal, the others cost nothing."""
+        if wanted.name is None:
+            return list(self.rules if wanted.principal is None else self.by_principal.get(wanted.principal, ()))
+
+        found: dict[Acl, None] = {}
+        for resource_type in ResourceType if wanted.resource_type is ResourceType.ANY else [wanted.resource_type]:
+            for by_principal in self.covering(resource_type, wanted.name):
+                for principal in by_principal if wanted.principal is None else [wanted.principal]:
+                    found |= by_principal.get(principal, {})
+        return list(found)
 
 
 def _pattern(rule: Acl) -> tuple[ResourceType, PatternType, str]:

@@ -45,6 +45,5 @@ def filter_of(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
 
 async def matching_acls(wanted: AclFilter, context: Context) -> list[Acl]:
     """The rules that a filter selects."""
-    acls = context.node.image.acls
-    candidates = list(acls.rules if wanted.principal is None else acls.by_principal.get(wanted.principal, ()))
+    candidates = context.node.image.acls.candidates(wanted)
     return [rule async for rule in context.slicer.each(candidates) if wanted.matches(rule)]

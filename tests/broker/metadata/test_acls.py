@@ -1,13 +1,13 @@
 """The indexes of the access rules follow every change, and their number is limited."""
 
 import random
-from itertools import product
+from itertools import product, starmap
 
 import pytest
 
 from walrusmq.broker.metadata import acls
 from walrusmq.broker.metadata.acls import Acls, ChangeAcls, SavedAcl, change_acls, loaded_acls, saved_acl, saved_acls
-from walrusmq.protocol.acls import Acl, Operation, PatternType, Permission, ResourceType
+from walrusmq.protocol.acls import Acl, AclFilter, Operation, PatternType, Permission, ResourceType
 from walrusmq.protocol.errors import InvalidRequest, PolicyViolation
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
@@ -53,6 +53,18 @@ def test_lookups_agree_with_a_search_of_all_rules():
     assert run_to_end(loaded_acls(run_to_end(saved_acls(rules)))).rules == rules.rules
     change(rules, removed=RULES)
     assert (rules._by_pattern, rules._prefix_lengths) == ({}, {}), "removed rules take no memory"
+
+
+def test_a_filter_finds_all_its_rules_and_looks_at_none_of_other_names():
+    rules = Acls()
+    change(rules, added=[*RULES, Acl.allow("x", "read", group="a")])
+    change(rules, added=[Acl.allow("x", "read", topic=f"other-{number}") for number in range(100)])
+
+    kinds = [ResourceType.ANY, ResourceType.TOPIC, ResourceType.GROUP]
+    for wanted in starmap(AclFilter, product(kinds, [None, "a", "abc", "*"], PatternType, [None, "User:x", "User:z"])):
+        candidates = rules.candidates(wanted)
+        assert sorted(filter(wanted.matches, candidates)) == sorted(filter(wanted.matches, rules.rules))
+        assert wanted.name is None or not any(rule.name.startswith("other") for rule in candidates)
 
 
 def test_a_change_is_refused_whole_if_it_adds_too_many_or_an_invalid_rule(monkeypatch):
