@@ -65,7 +65,7 @@ $ acls remove --principal shop --producer --topic b --host 10.0.0.0/8
 $ acls remove --principal shop --producer --topic a
 ! walrusmq acls remove: there is no such rule: see `walrusmq acls list -b 127.0.0.1:19091`
 = exit 1
-$ acls remove --principal bill --consumer --topic a --group h --prefixed --json
+$ acls remove --principal bill --consumer --topic a --group h --prefixed --json --yes
 | (indented) [{"principal": "User:bill", "permission": "allow", "operation": "read", "resource": "topic", "name": "a", "pattern": "prefixed", "host": "*"}, {"principal": "User:bill", "permission": "allow", "operation": "describe", "resource": "topic", "name": "a", "pattern": "prefixed", "host": "*"}, {"principal": "User:bill", "permission": "allow", "operation": "read", "resource": "group", "name": "h", "pattern": "prefixed", "host": "*"}]
 $ acls remove --principal zed -o all --topic '*'
 | Removed 1 rule:
@@ -204,3 +204,93 @@ $ acls add --principal a --cluster -o read
 $ acls remove -y
 ! walrusmq acls remove: name a --principal, or a --topic, --group, --transactional-id or --cluster (see `walrusmq acls remove --help`)
 = exit 2
+
+## Removing one client is refused if the user's other clients share a rule with it
+>>> start(authorizer="standard", super_users="User:ANONYMOUS")
+$ acls add --principal bill --consumer --topic orders --group invoices --group reports
+| Added 4 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME      PATTERN  HOST
+| User:bill  allow       read       topic     orders    literal  *
+| User:bill  allow       describe   topic     orders    literal  *
+| User:bill  allow       read       group     invoices  literal  *
+| User:bill  allow       read       group     reports   literal  *
+$ acls remove --principal bill --consumer --topic orders --group reports
+! walrusmq acls remove: User:bill also has the group invoices, whose clients may need the topic orders. To remove only the group that you have named, use -o read with --group alone. To remove both, add --yes
+= exit 1
+$ acls remove --principal bill -o read --group reports
+| Removed 1 rule:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME     PATTERN  HOST
+| User:bill  allow       read       group     reports  literal  *
+$ acls add --principal bill --consumer --topic refunds --group invoices
+| Added 3 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME      PATTERN  HOST
+| User:bill  allow       read       topic     refunds   literal  *
+| User:bill  allow       describe   topic     refunds   literal  *
+| User:bill  allow       read       group     invoices  literal  *
+$ acls remove --principal bill --consumer --topic refunds --group invoices
+! walrusmq acls remove: User:bill also has the topic orders, whose clients may need the group invoices. To remove only the topic that you have named, use -o read,describe with --topic alone. To remove both, add --yes
+= exit 1
+$ acls remove --principal bill -o read,describe --topic refunds
+| Removed 2 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME     PATTERN  HOST
+| User:bill  allow       read       topic     refunds  literal  *
+| User:bill  allow       describe   topic     refunds  literal  *
+$ acls remove --principal bill --consumer --topic orders --group invoices
+| Removed 3 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME      PATTERN  HOST
+| User:bill  allow       read       topic     orders    literal  *
+| User:bill  allow       describe   topic     orders    literal  *
+| User:bill  allow       read       group     invoices  literal  *
+$ acls add --principal shop --producer --topic orders --transactional-id till-1 --transactional-id till-2
+| Added 7 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE          NAME    PATTERN  HOST
+| User:shop  allow       write      topic             orders  literal  *
+| User:shop  allow       create     topic             orders  literal  *
+| User:shop  allow       describe   topic             orders  literal  *
+| User:shop  allow       write      transactional-id  till-1  literal  *
+| User:shop  allow       describe   transactional-id  till-1  literal  *
+| User:shop  allow       write      transactional-id  till-2  literal  *
+| User:shop  allow       describe   transactional-id  till-2  literal  *
+$ acls remove --principal shop --producer --topic orders --transactional-id till-2
+! walrusmq acls remove: User:shop also has the transactional-id till-1, whose clients may need the topic orders. To remove only the transactional-id that you have named, use -o write,describe with --transactional-id alone. To remove both, add --yes
+= exit 1
+$ acls remove --principal shop -o write,describe --transactional-id till-2
+| Removed 2 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE          NAME    PATTERN  HOST
+| User:shop  allow       write      transactional-id  till-2  literal  *
+| User:shop  allow       describe   transactional-id  till-2  literal  *
+$ acls remove --principal shop --producer --topic orders --transactional-id till-1
+| Removed 5 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE          NAME    PATTERN  HOST
+| User:shop  allow       write      topic             orders  literal  *
+| User:shop  allow       create     topic             orders  literal  *
+| User:shop  allow       describe   topic             orders  literal  *
+| User:shop  allow       write      transactional-id  till-1  literal  *
+| User:shop  allow       describe   transactional-id  till-1  literal  *
+$ acls list
+! There are no such rules. Add some: `walrusmq acls add --help`
+
+## Each of several principals counts, and a name without a rule stops a removal
+>>> start(authorizer="standard", super_users="User:ANONYMOUS")
+$ acls add --principal ada --principal User:bob --principal cy -o read --topic a
+| Added 3 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:ada   allow       read       topic     a     literal  *
+| User:bob   allow       read       topic     a     literal  *
+| User:cy    allow       read       topic     a     literal  *
+$ acls list --principal ada --principal bob
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:ada   allow       read       topic     a     literal  *
+| User:bob   allow       read       topic     a     literal  *
+$ acls remove --principal ada --principal bbo -o read --topic a --topic b
+! walrusmq acls remove: there is no such rule for User:bbo, b: leave that out, or add --yes to remove the rest
+= exit 1
+$ acls remove --principal ada --principal bob -o read --topic a
+| Removed 2 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:ada   allow       read       topic     a     literal  *
+| User:bob   allow       read       topic     a     literal  *
+$ acls remove --principal bbo --principal cy --yes
+| Removed 1 rule:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:cy    allow       read       topic     a     literal  *

@@ -12,6 +12,7 @@ import click
 import pytest
 from support.nodes.logins import PASSWORD, Issuer
 
+from walrusmq import Acl
 from walrusmq.broker.settings import Settings
 from walrusmq.cli import COMMANDS, commands, main
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
@@ -160,3 +161,10 @@ def test_a_new_user_without_a_password_is_told_how_to_give_one(run):
     code, output = run("users", "add", "dave")
     assert code == 1
     assert "--new-password-file or --generate" in output
+
+
+def test_a_user_that_may_need_its_own_rules_to_delete_itself_is_refused_before_any_change(run):
+    with LocalBroker(users={"ada": PASSWORD}, acls=[Acl.allow("ada", "alter", cluster=True)]) as broker:
+        there = {"bootstrap": broker.bootstrap_servers, "tls_ca": None}
+        assert "log in as another user, or add --keep-acls" in run("users", "delete", "ada", "-y", **there)[1]
+        assert run("users", "delete", "ada", "-y", "--keep-acls", **there) == (0, "deleted ada")

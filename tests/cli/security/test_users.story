@@ -67,6 +67,35 @@ $ users delete ada
 ! Delete the user ada, and close its connections? [y/N]: y
 | deleted ada
 $ users delete bob -y --json
-| {"user": "bob", "deleted": true}
+| {"user": "bob", "deleted": true, "removed_acls": 0}
 $ users list -q
 | cy
+
+## A deleted user leaves no rights to the next one with its name
+>>> start(authorizer="standard", super_users="User:ANONYMOUS"); file("secret", "oysters\n")
+$ users add ada --new-password-file secret
+| added ada
+$ users add bob --new-password-file secret
+| added bob
+$ acls add --principal ada --principal bob --principal '*' -o read --topic a
+| Added 3 rules:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:*     allow       read       topic     a     literal  *
+| User:ada   allow       read       topic     a     literal  *
+| User:bob   allow       read       topic     a     literal  *
+$ acls add --principal ada --deny -o read --topic b
+| Added 1 rule:
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:ada   deny        read       topic     b     literal  *
+% users delete ada
+< y
+! Cluster: 127.0.0.1:19091
+! Delete the user ada with 1 ACL, and close its connections? [y/N]: y
+| deleted ada with 1 ACL
+$ users delete bob --keep-acls --yes
+| deleted bob
+$ acls list
+| PRINCIPAL  PERMISSION  OPERATION  RESOURCE  NAME  PATTERN  HOST
+| User:*     allow       read       topic     a     literal  *
+| User:ada   deny        read       topic     b     literal  *
+| User:bob   allow       read       topic     a     literal  *

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from itertools import product
-from typing import TYPE_CHECKING, Any
+from itertools import chain, permutations, product
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.output.tables import show_table
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, tell
+from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, listed, tell
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.acls import (
+    ALL_USERS,
     CLUSTER_NAME,
     USER_PREFIX,
     WILDCARD,
@@ -32,9 +33,24 @@ from walrusmq.runtime.text.plurals import counted
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
+T = TypeVar("T")
 Function = Callable[..., Any]
 Names = tuple[str, ...]
 TOPIC_NAMES = re.compile(r"\*|[a-zA-Z0-9._-]{1,249}")
+
+
+class Role(NamedTuple):
+    """A kind of client that needs one operation on two resources. No rule says which two belong together."""
+
+    operation: Operation
+    options: dict[ResourceType, str]
+    """For each of the two, the option that selects only its rules."""
+
+
+CONSUMER = Role(Operation.READ, {ResourceType.GROUP: "-o read", ResourceType.TOPIC: "-o read,describe"})
+TRANSACTIONAL_PRODUCER = Role(
+    Operation.WRITE, {ResourceType.TRANSACTIONAL_ID: "-o write,describe", ResourceType.TOPIC: "--producer"}
+)
 
 
 @click.group("acls", cls=Group)
@@ -75,13 +91,13 @@ def _text_option(name: str, metavar: str, meaning: str) -> Callable[[Function], 
     return click.option(name, metavar=metavar, callback=_not_empty, help=meaning)
 
 
-def _names_option(name: str, parameter: str, meaning: str) -> Callable[[Function], Function]:
+def _names_option(name: str, parameter: str, meaning: str, metavar: str = "NAME") -> Callable[[Function], Function]:
     meaning += " May be repeated."
-    return click.option(name, parameter, multiple=True, metavar="NAME", callback=_none_empty, help=meaning)
+    return click.option(name, parameter, multiple=True, metavar=metavar, callback=_none_empty, help=meaning)
 
 
 subject_options = _with(
-    _text_option("--principal", "USER", "Such as alice or User:alice. '*' is every user."),
+    _names_option("--principal", "principals", "Such as alice or User:alice. '*' is every user.", metavar="USER"),
     _names_option("--topic", "topics", "A topic. '*' is every topic."),
     _names_option("--group", "groups", "A consumer group."),
     _names_option("--transactional-id", "transactional_ids", "A transactional id."),
@@ -106,7 +122,7 @@ rule_options = _with(
 @json_option
 @bootstrap_option
 async def list_acls(
-    principal: str | None,
+    principals: Names,
     topics: Names,
     groups: Names,
     transactional_ids: Names,
@@ -119,8 +135,9 @@ async def list_acls(
     filters = [AclFilter(*resource, PatternType.MATCH) for resource in resources] or [AclFilter()]
     async with _admin(bootstrap) as admin:
         rules = await _matching(admin, filters)
-    if principal is not None:
-        rules = [rule for rule in rules if rule.principal in (full_principal(principal), full_principal(WILDCARD))]
+    if principals:
+        concerned = {ALL_USERS, *map(full_principal, principals)}
+        rules = [rule for rule in rules if rule.principal in concerned]
 
     if rules or as_json:
         _show(rules, as_json)
@@ -158,14 +175,14 @@ async def add(as_json: bool, bootstrap: Servers, **given: Any) -> None:
     """,
 )
 @rule_options
-@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation, and remove shared rules too.")
 @json_option
 @destructive_bootstrap_option
 async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> None:
     """Remove the rules that `add` makes with these options. If you name no operations, all rules of the user or
     resource are removed.
 
-    --consumer and --producer also remove the topic's rules, which the user's other groups and producers may need.
+    --consumer and --producer are refused if the user's other clients may need one of those rules.
     """
     is_exact = given["operations"] or given["producer"] or given["consumer"]
     filters = [AclFilter(*rule) for rule in _rules(**given)] if is_exact else _filters(**given)
@@ -175,6 +192,9 @@ async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> 
         if not found:
             raise Failed("there is no such rule: see `walrusmq acls list`")
 
+        if not yes:
+            _refuse_unmatched(found, given)
+            await _refuse_shared_rules(admin, found, given)
         if not (is_exact or yes):
             if not as_json:
                 _show(found, as_json)
@@ -182,6 +202,37 @@ async def remove(yes: bool, as_json: bool, bootstrap: Servers, **given: Any) -> 
         removed = await admin.delete_acls(found)
 
     _show(removed, as_json, f"Removed {counted(len(removed), 'rule')}:")
+
+
+def _refuse_unmatched(found: Sequence[Acl], given: Mapping[str, Any]) -> None:
+    """Raise Failed if one of several names has no rule. It may be misspelt, so that the rule that was meant stays."""
+    unmatched = set(map(full_principal, given["principals"])) - {rule.principal for rule in found}
+    resources = _resources(given["topics"], given["groups"], given["transactional_ids"], given["cluster"])
+    unmatched |= {name for _, name in set(resources) - {(rule.resource_type, rule.name) for rule in found}}
+    if unmatched:
+        raise Failed(f"there is no such rule for {listed(unmatched)}: leave that out, or add --yes to remove the rest")
+
+
+async def _refuse_shared_rules(admin: Admin, found: Sequence[Acl], given: Mapping[str, Any]) -> None:
+    """Raise Failed if the user keeps half of what a client needs, such as a group, but would lose the other half."""
+    roles = [CONSUMER] if given["consumer"] else []
+    if given["producer"] and given["transactional_ids"]:
+        roles.append(TRANSACTIONAL_PRODUCER)
+
+    removed = set(found)
+    for principal, role in product(map(full_principal, given["principals"]), roles):
+        rules = await admin.list_acls(AclFilter(principal=principal, permission=Permission.ALLOW))
+        granting = [rule for rule in rules if rule.operation in (role.operation, Operation.ALL)]
+
+        for kept_type, lost_type in permutations(role.options):
+            kept = {rule.name for rule in granting if rule.resource_type is kept_type and rule not in removed}
+            lost = {rule.name for rule in granting if rule.resource_type is lost_type and rule in removed}
+            if kept and lost:
+                raise Failed(
+                    f"{principal} also has the {_word(kept_type)} {listed(kept)}, whose clients may need the "
+                    f"{_word(lost_type)} {listed(lost)}. To remove only the {_word(kept_type)} that you have named, "
+                    f"use {role.options[kept_type]} with --{_word(kept_type)} alone. To remove both, add --yes"
+                )
 
 
 async def _matching(admin: Admin, filters: Sequence[AclFilter]) -> list[Acl]:
@@ -201,7 +252,7 @@ def _resources(topics: Names, groups: Names, transactional_ids: Names, cluster: 
 
 def _rules(
     *,
-    principal: str | None,
+    principals: Names,
     topics: Names,
     groups: Names,
     transactional_ids: Names,
@@ -217,7 +268,7 @@ def _rules(
     resources = _resources(topics, groups, transactional_ids, cluster)
     host = host or WILDCARD
 
-    if principal is None or not resources:
+    if not principals or not resources:
         raise click.UsageError(
             "a rule needs --principal, and one of --topic, --group, --transactional-id and --cluster"
         )
@@ -231,21 +282,26 @@ def _rules(
         raise click.UsageError("--producer needs --topic, and --consumer needs --topic and --group")
 
     rules = []
-    for topic, writer_id in product(topics if producer else (), transactional_ids or [None]):
-        rules += Acl.producer(principal, topic=topic, transactional_id=writer_id, prefixed=prefixed, host=host)
-    for topic, group in product(topics if consumer else (), groups):
-        rules += Acl.consumer(principal, topic=topic, group=group, prefixed=prefixed, host=host)
-
     permission = Permission.DENY if deny else Permission.ALLOW
-    for kind, name in resources:
-        pattern = _pattern_type(kind, prefixed)
-        rules += [
-            Acl(kind, name, pattern, full_principal(principal), host, operation, permission) for operation in operations
-        ]
-        if not any(rule.resource_type is kind for rule in rules):
+    for principal in map(full_principal, principals):
+        for topic, writer_id in _pairs(topics if producer else (), transactional_ids or [None]):
+            rules += Acl.producer(principal, topic=topic, transactional_id=writer_id, prefixed=prefixed, host=host)
+        for topic, group in _pairs(topics if consumer else (), groups):
+            rules += Acl.consumer(principal, topic=topic, group=group, prefixed=prefixed, host=host)
+        for (kind, name), operation in product(resources, operations):
+            rules.append(Acl(kind, name, _pattern_type(kind, prefixed), principal, host, operation, permission))
+
+    ruled = {rule.resource_type for rule in rules}
+    for kind, _ in resources:
+        if kind not in ruled:
             raise click.UsageError(f"nothing here is about --{_word(kind)}: add --operation, or leave it out")
 
     return sorted(set(rules))
+
+
+def _pairs(topics: Names, others: Sequence[T]) -> Iterable[tuple[str, T]]:
+    """Pairs in which each name occurs. A rule is about one resource, so all combinations would give no more rules."""
+    return chain(product(topics, others[:1]), product(topics[:1], others))
 
 
 def _why_useless(rule: Acl) -> str | None:
@@ -281,21 +337,21 @@ def _why_useless(rule: Acl) -> str | None:
     return None
 
 
-def _filters(*, principal: str | None, prefixed: bool, deny: bool, host: str | None, **given: Any) -> list[AclFilter]:
+def _filters(*, principals: Names, prefixed: bool, deny: bool, host: str | None, **given: Any) -> list[AclFilter]:
     """The filters for all rules of a user or resource. Raises UsageError."""
     resources = _resources(given["topics"], given["groups"], given["transactional_ids"], given["cluster"])
-    if principal is None and not resources:
+    if not principals and not resources:
         raise click.UsageError("name a --principal, or a --topic, --group, --transactional-id or --cluster")
     common = AclFilter(
         pattern_type=PatternType.PREFIXED if prefixed else PatternType.ANY,
-        principal=principal and full_principal(principal),
         host=host,
         permission=Permission.DENY if deny else Permission.ANY,
     )
-    return [
+    filters = [
         common._replace(resource_type=kind, name=name, pattern_type=_pattern_type(kind, prefixed))
         for kind, name in resources
     ] or [common]
+    return [each._replace(principal=full_principal(name)) for each, name in product(filters, principals)] or filters
 
 
 def _pattern_type(kind: ResourceType, prefixed: bool) -> PatternType:

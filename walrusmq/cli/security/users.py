@@ -6,7 +6,7 @@ import json
 import secrets
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,9 +15,13 @@ from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
 from walrusmq.client.network.servers import Servers
-from walrusmq.protocol.acls import USER_PREFIX, WILDCARD
+from walrusmq.protocol.acls import USER_PREFIX, WILDCARD, Acl, AclFilter, Permission, ResourceType
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS
+from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.text.shell_commands import command
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin.admin import Admin
 
 
 @click.group("users", cls=Group)
@@ -104,20 +108,52 @@ async def change_password(name: str, as_json: bool, bootstrap: Servers, **passwo
 
 @users.command("delete")
 @click.argument("name")
+@click.option("--keep-acls", is_flag=True, help="Leave its rules to whoever logs in with this name, as with a token.")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
-async def delete(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None:
-    """Delete a user, and close its connections. Its ACLs and quotas stay."""
+async def delete(name: str, keep_acls: bool, yes: bool, as_json: bool, bootstrap: Servers) -> None:
+    """Delete a user and the ACLs that allow it something, and close its connections.
+
+    Rules that deny it something stay, and so do its quotas.
+    """
     from walrusmq.client.admin.admin import Admin
 
     if not await _exists(name, bootstrap):
         raise Failed(f"there is no user {name}: `walrusmq users list` shows them")
-    if not yes:
-        confirm(f"Delete the user {name}, and close its connections?")
+
     async with Admin(bootstrap) as admin:
+        rules = [] if keep_acls else await _allowing_rules(admin, name)
+        is_own = bootstrap.login is not None and bootstrap.login.username == name
+        if is_own and any(rule.resource_type is ResourceType.CLUSTER for rule in rules):
+            raise Failed(f"{name} may need its own ACLs to delete a user: log in as another user, or add --keep-acls")
+
+        with_rules = f" with {counted(len(rules), 'ACL')}" if rules else ""
+        if not yes:
+            confirm(f"Delete the user {name}{with_rules}, and close its connections?")
+
+        # The rules go first, so that the same command can finish an interrupted deletion.
+        if rules:
+            await admin.delete_acls(rules)
         await admin.delete_user(name)
-    show_result(as_json, {"user": name, "deleted": True}, f"deleted {name}")
+
+    show_result(as_json, {"user": name, "deleted": True, "removed_acls": len(rules)}, f"deleted {name}{with_rules}")
+
+
+async def _allowing_rules(admin: Admin, name: str) -> list[Acl]:
+    """The rules that the next user with this name would inherit."""
+    from walrusmq.client.errors import BrokerError
+    from walrusmq.protocol.error_codes import ErrorCode
+
+    if name == WILDCARD:  # Kafka's tools can make such a user, but those rules are everybody's
+        return []
+
+    try:
+        return await admin.list_acls(AclFilter(principal=USER_PREFIX + name, permission=Permission.ALLOW))
+    except BrokerError as error:
+        if error.code != ErrorCode.SECURITY_DISABLED:
+            raise
+        return []
 
 
 async def _exists(name: str, bootstrap: Servers) -> bool:
