@@ -413,6 +413,3 @@ class Node:
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
             self.services.logins.revoke_removed(command.name)
-            if self.lifecycle.is_serving:  # a change that is replayed at startup is not new
-                changed = command.credentials if isinstance(command, SetCredentials) else [command]
-                self.services.logins.credentials_changed(command.name, {credential.mechanism for credential in changed})

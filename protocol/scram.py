@@ -12,6 +12,13 @@ from enum import IntEnum
 MIN_ITERATIONS = 4096
 MAX_ITERATIONS = 16_384
 SALT_BYTES = 32
+"""The salts of the two credentials that WalrusMQ makes from one password. This size marks them as *twins*.
+
+Other clients make one credential at a time: Java's has a salt of at most 26 bytes, kafka-python's of 24, and
+librdkafka's of 64. A stored mark would miss the users of earlier releases.
+"""
+SINGLE_SALT_BYTES = 24
+"""The salt of a credential that a user has asked for by its mechanism."""
 
 
 class ScramMechanism(IntEnum):

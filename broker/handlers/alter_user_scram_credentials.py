@@ -1,6 +1,13 @@
-"""AlterUserScramCredentials: add, change and remove users (KIP-554). The salted password itself isn't kept."""
+"""AlterUserScramCredentials: add, change and remove users (KIP-554). The salted password itself isn't kept.
+
+WalrusMQ gives a user both SCRAM credentials, but Kafka's tools name only one. So such a *twin* is deleted when the
+other is changed or deleted. Otherwise the old password would still log in.
+"""
 
 from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
@@ -22,12 +29,14 @@ from walrusmq.protocol.messages.alter_user_scram_credentials import (
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
-from walrusmq.protocol.scram import Credential
+from walrusmq.protocol.scram import SALT_BYTES, Credential, ScramMechanism
 
 #: The request has no timeout of its own.
 PROPOSAL_TIMEOUT_MS = 20_000
 #: The limit on changes per request, since each one becomes an entry of the metadata log.
 MAX_CHANGES = 10_000
+#: How our own client names itself in ApiVersions.
+OWN_SOFTWARE = "walrusmq"
 
 Change = ScramCredentialDeletion | ScramCredentialUpsertion
 
@@ -53,7 +62,9 @@ async def alter_user_scram_credentials(
     if login is not None:
         login.is_altering_own_user = login.grant is not None and login.grant.name in commands
     try:
-        results = await propose_each(proposer.propose, list(commands.values()), PROPOSAL_TIMEOUT_MS, context.slicer)
+        results = await propose_each(
+            partial(_apply, context), list(commands.values()), PROPOSAL_TIMEOUT_MS, context.slicer
+        )
         await proposer.others_have_applied()
     finally:
         if login is not None:
@@ -67,6 +78,26 @@ async def alter_user_scram_credentials(
     return AlterUserScramCredentialsResponse(
         results=[_result(name, outcome) async for name, outcome in context.slicer.each(outcomes.items())]
     )
+
+
+async def _apply(context: Context, command: SetCredentials | DeleteCredential) -> None:
+    """The twin goes first. If the change itself then fails, the client repeats it, and no old password is left."""
+    proposer = context.node.proposer
+    if (twin := _outdated_twin(command, context)) is not None:
+        with suppress(ResourceNotFound):  # another request has deleted it meanwhile
+            await proposer.propose(DeleteCredential(name=command.name, mechanism=twin.mechanism))
+    await proposer.propose(command)
+
+
+def _outdated_twin(command: SetCredentials | DeleteCredential, context: Context) -> Credential | None:
+    users = context.node.image.users
+    if isinstance(command, DeleteCredential):
+        return users.twin(command.name, ScramMechanism(command.mechanism))
+
+    # Our client replaces both twins, in two requests. Logins with the second one mustn't fail in between.
+    (credential,) = command.credentials
+    is_new_twin = context.connection.software == OWN_SOFTWARE and len(credential.salt) == SALT_BYTES
+    return None if is_new_twin else users.twin(command.name, ScramMechanism(credential.mechanism))
 
 
 async def _plan_commands(changes: list[Change], context: Context) -> dict[str, object]:

@@ -110,6 +110,13 @@ class Users:
         """The user's credentials, the newest last. A snapshot keeps that order."""
         return list(self.by_name.get(name, {}).values())
 
+    def twin(self, name: str, mechanism: ScramMechanism) -> Credential | None:
+        """The user's other credential, if WalrusMQ has made both from one password. See `SALT_BYTES`."""
+        credentials = self.credentials(name)
+        if [len(credential.salt) for credential in credentials] != [SALT_BYTES] * len(ScramMechanism):
+            return None
+        return next(credential for credential in credentials if credential.mechanism is not mechanism)
+
     def decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
         """A fake credential for an unknown user. It looks like a real credential, but no password matches it."""
         seed = hmac.digest(self.decoy_key, bytes([mechanism]) + name.encode(errors="surrogatepass"), "sha256")

@@ -30,7 +30,6 @@ from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.limits.log_budget import LogBudget
-from walrusmq.runtime.text.shell_commands import command
 from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import FairThreads
 
@@ -57,9 +56,6 @@ HELD_BACK_FRACTION = 0.25
 #: The limit on the addresses whose failures are remembered, and on the entries in the cache of verified passwords.
 MAX_REMEMBERED = 10_000
 LINES_PER_S = 2
-#: A user can have two credentials, for SCRAM-SHA-256 and -512, and a request changes only one. If the other isn't
-#: changed within this time, the node logs a warning.
-OTHER_HALF_S = 10.0
 #: Kafka's exact text, because scripts search for it.
 WRONG_PASSWORD = "Invalid username or password"
 
@@ -124,9 +120,6 @@ class Logins:
         self._recognized: BoundedDict[str, tuple[Credential, bytes]] = BoundedDict(MAX_REMEMBERED)
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)
-        #: By user: the one kind of credential that has just been changed, and the timer that warns about the other
-        #: kind.
-        self._half_changed: dict[str, tuple[int, asyncio.TimerHandle]] = {}
 
         for mechanism in rules.mechanisms:  # Prometheus misses the first event of a series that begins at 1
             metrics.failed_logins[mechanism,] = 0
@@ -145,8 +138,6 @@ class Logins:
 
     async def stop(self) -> None:
         """Finish the queued checks, and stop the thread. No login may begin after this call."""
-        while self._half_changed:
-            self._half_changed.popitem()[1][1].cancel()
         while self._queued.used:
             self._is_idle.clear()
             await self._is_idle.wait()
@@ -370,31 +361,6 @@ class Logins:
         sessions.discard(session)
         if not sessions:
             self._sessions.pop(name, None)
-
-    def credentials_changed(self, name: str, kinds: set[int]) -> None:
-        """Record which ``kinds`` of a user's credentials have changed. Warn later if only one of the two has."""
-        if earlier := self._half_changed.pop(name, None):
-            earlier[1].cancel()
-            kinds = kinds | {earlier[0]}
-        if len(kinds) == 1:
-            timer = asyncio.get_running_loop().call_later(OTHER_HALF_S, self._warn_of_other_half, name)
-            self._half_changed[name] = min(kinds), timer
-
-    def _warn_of_other_half(self, name: str) -> None:
-        changed, _ = self._half_changed.pop(name)
-        for credential in self._users().credentials(name):
-            is_usable = credential.mechanism.sasl_name in self.rules.mechanisms or credential == self.newest_credential(
-                name
-            )
-            if credential.mechanism != changed and is_usable and self.accepts_passwords:
-                logger.warning(
-                    "the user %r can still log in with the earlier password of its %s credential, since only the other "
-                    "one was changed or deleted. %s and %s cover both",
-                    name,
-                    credential.mechanism.sasl_name,
-                    command("users password", name),
-                    command("users delete", name),
-                )
 
     def revoke_removed(self, only_name: str | None = None) -> None:
         """Revoke the sessions whose credential is gone or replaced: those of one user, or of all."""

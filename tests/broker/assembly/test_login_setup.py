@@ -10,7 +10,6 @@ from support.nodes.logins import Issuer, login_settings, node_with_logins
 from walrusmq import Acl
 from walrusmq.broker.assembly import logins
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.users import DeleteCredential
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.value_types import HiddenText
@@ -137,13 +136,3 @@ def test_a_protected_node_hides_its_metadata_from_the_start(tmp_path, authorizer
     tmp_path.chmod(0o755)
     logins.hide_credentials(Settings.load({"authorizer": authorizer}, environ={}), ClusterImage(), str(tmp_path))
     assert stat.S_IMODE(tmp_path.stat().st_mode) == mode
-
-
-async def test_a_restart_does_not_report_an_old_change_of_one_credential(tmp_path):
-    async with node_with_logins(tmp_path) as node:
-        await node.proposer.propose(DeleteCredential(name="ada", mechanism=1))
-        assert node.services.logins._half_changed
-    assert not node.services.logins._half_changed
-
-    async with node_with_logins(tmp_path) as node:
-        assert not node.services.logins._half_changed

@@ -2,21 +2,27 @@
 
 import asyncio
 import os
-import re
 import stat
 from base64 import b64encode
 
 import pytest
+from confluent_kafka.admin import (
+    AdminClient,
+    ScramCredentialInfo,
+    UserScramCredentialDeletion,
+    UserScramCredentialUpsertion,
+)
+from confluent_kafka.admin import ScramMechanism as StockMechanism
 from support.nodes.embedded import Wire, create_topic, fetch, running_node
 from support.nodes.live_events import get
-from support.nodes.logins import ADA, PASSWORD, Issuer, log_in, login_settings, node_with_logins
+from support.nodes.logins import ADA, PASSWORD, PASSWORD_MECHANISMS, Issuer, log_in, login_settings, node_with_logins
 from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.node import Node
-from walrusmq.broker.server import logins
 from walrusmq.broker.settings.value_types import HiddenText
+from walrusmq.cli import main
 from walrusmq.cli.nodes.drain import change_settings
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.protocol.scram import Credential, ScramMechanism
@@ -45,23 +51,77 @@ async def test_only_the_newest_password_counts_when_a_tool_changes_one_credentia
             run_to_end(node.image.load_in_steps(run_to_end(node.image.snapshot_in_steps())))
 
 
-async def test_the_log_says_if_a_tool_leaves_a_user_with_an_earlier_password(tmp_path, monkeypatch, caplog):
+async def ways_in(node, name, password):
+    ways = []
+    for mechanism in PASSWORD_MECHANISMS:
+        async with await Wire.to(node) as wire:
+            ways += [] if (await log_in(wire, mechanism, name, password))[-1].error_code else [mechanism]
+    return ways
+
+
+async def with_stock_client(node, change):
+    login = {"sasl.mechanism": "PLAIN", "sasl.username": "ada", "sasl.password": PASSWORD}
+    admin = AdminClient({"bootstrap.servers": node.bootstrap_servers, "security.protocol": "SASL_PLAINTEXT", **login})
+    (done,) = admin.alter_user_scram_credentials([change]).values()
+    await asyncio.to_thread(done.result, 20)
+
+
+def upsertion(name, kind, password):
+    return UserScramCredentialUpsertion(name, ScramCredentialInfo(StockMechanism(kind), 4096), password)
+
+
+@pytest.mark.parametrize("kind", ScramMechanism)
+async def test_a_credential_that_nobody_asked_for_goes_when_a_tool_changes_or_deletes_the_other(tmp_path, kind):
+    async with node_with_logins(tmp_path) as node, await Wire.to(node) as wire:
+        async with Admin(node.bootstrap_servers, **ADA) as admin:
+            await admin.set_user("bob", "old")
+        await log_in(wire, (SHA_256 if kind is SHA_512 else SHA_512).sasl_name, "bob", "old")
+
+        await with_stock_client(node, upsertion("bob", kind, b"new"))
+        assert await wire.is_closed_by_peer()
+        assert await ways_in(node, "bob", "old") == []
+        assert await ways_in(node, "bob", "new") == ["PLAIN", kind.sasl_name]
+
+        await with_stock_client(node, UserScramCredentialDeletion("ada", StockMechanism(kind)))
+        assert await ways_in(node, "ada", PASSWORD) == []
+
+
+async def test_credentials_that_a_tool_has_set_one_by_one_stay_independent(tmp_path):
     async with node_with_logins(tmp_path) as node:
-        users = ("changed", "deleted", "both changed", "both deleted")
-        for name in users:
-            await give(node, name, "old", SHA_256, SHA_512)
-        for kind in ScramMechanism:  # as `walrusmq users` does it
-            await give(node, "added", "new", kind)
-            await give(node, "both changed", "new", kind)
-            await node.proposer.propose(DeleteCredential(name="both deleted", mechanism=kind))
-        assert not node.services.logins._half_changed
-        monkeypatch.setattr(logins, "OTHER_HALF_S", 0)
-        await give(node, "only one", "new", SHA_256)
-        await give(node, "changed", "new", SHA_512)
-        await node.proposer.propose(DeleteCredential(name="deleted", mechanism=SHA_256))
-        await until(lambda: not node.services.logins._half_changed)
-    told = re.findall(r"user '(.+)' can still log in with the earlier password of its (\S+)", caplog.text)
-    assert told == [("changed", "SCRAM-SHA-256"), ("deleted", "SCRAM-SHA-512")]
+        for kind, password in ((SHA_256, b"first"), (SHA_512, b"first"), (SHA_512, b"second")):
+            await with_stock_client(node, upsertion("bob", kind, password))
+        assert await ways_in(node, "bob", "first") == ["SCRAM-SHA-256"]
+
+        await with_stock_client(node, UserScramCredentialDeletion("bob", StockMechanism(SHA_256)))
+        assert await ways_in(node, "bob", "second") == ["PLAIN", "SCRAM-SHA-512"]
+
+
+async def test_our_kafka_configs_ends_the_old_password_and_makes_independent_credentials(tmp_path):
+    async with running_node(tmp_path) as node:
+        await give(node, "bob", "old", SHA_256, SHA_512)
+        for kind, count in ((SHA_256, 1), (SHA_512, 2), (SHA_256, 2)):
+            words = ["--alter", "--user", "bob", "--add-config", f"{kind.sasl_name}=[password=new]"]
+            assert not await asyncio.to_thread(
+                main, ["kafka-configs", "--bootstrap-server", node.bootstrap_servers, *words]
+            )
+            assert [each.has_password("new") for each in node.image.users.credentials("bob")] == [True] * count
+
+
+async def test_a_user_keeps_both_credentials_while_our_client_sets_its_password(tmp_path):
+    async with node_with_logins(tmp_path) as node, Admin(node.bootstrap_servers, **ADA) as admin:
+        await admin.set_user("bob", "old")
+        counts = set()
+        node.image.subscribe(lambda _: counts.add(len(node.image.users.credentials("bob"))))
+        await admin.set_user("bob", "new")
+    assert counts == {2}
+
+
+@pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
+async def test_a_user_can_delete_itself(tmp_path, mechanism):
+    async with node_with_logins(tmp_path) as node:
+        async with Admin(node.bootstrap_servers, sasl_mechanism=mechanism, **ADA) as admin:
+            await admin.delete_user("ada")
+        assert not node.image.users.by_name
 
 
 async def test_a_credential_of_a_mechanism_that_is_off_lets_nobody_in(tmp_path):

@@ -14,7 +14,7 @@ from walrusmq.client.configs import BROKER, GROUP, TOPIC, alter_request, describ
 from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.client.metadata import can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS
+from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SCRAM_MECHANISMS, SINGLE_SALT_BYTES
 from walrusmq.runtime.text.properties import unescaped
 
 if TYPE_CHECKING:
@@ -308,7 +308,7 @@ async def _alter_credentials(admin: Admin, user: str, changes: Changes) -> None:
             continue
 
         iterations, password = _parse_credential(name, text)
-        salt = secrets.token_bytes(SALT_BYTES)
+        salt = secrets.token_bytes(SINGLE_SALT_BYTES)
         salted = await asyncio.to_thread(mechanism.hash_password, password, salt, iterations)
         upsertion = messages.ScramCredentialUpsertion(
             name=user, mechanism=mechanism, iterations=iterations, salt=salt, salted_password=salted

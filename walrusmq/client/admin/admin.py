@@ -459,7 +459,8 @@ class Admin(AsyncioOnly):
     async def delete_user(self, name: str) -> None:
         """Remove a user. WalrusMQ also closes its connections."""
         login = self._cluster.login
-        await users.delete_user(self._change, name, users.deletion_order(login.mechanism if login else None))
+        order = users.deletion_order(login.mechanism if login else None)
+        await users.delete_user(self._change, name, order, is_own=login is not None and login.username == name)
 
     @bounded
     async def list_users(self) -> dict[str, dict[str, int]]:

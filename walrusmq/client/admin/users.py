@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
-from walrusmq.client.errors import BrokerError, check
+from walrusmq.client.errors import BrokerError, ConnectError, check
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
@@ -39,7 +39,7 @@ async def set_user(change: Change, name: str, password: str, iterations: int) ->
         await change(f"setting user {name}", AlterUserScramCredentialsRequest(upsertions=[upsertion]), _results)
 
 
-async def delete_user(change: Change, name: str, mechanisms: Iterable[ScramMechanism]) -> None:
+async def delete_user(change: Change, name: str, mechanisms: Iterable[ScramMechanism], *, is_own: bool) -> None:
     """Remove these credentials of a user, in this order. Raises BrokerError if the user has none of them."""
     what = f"deleting user {name}"
     was_found = False
@@ -50,6 +50,10 @@ async def delete_user(change: Change, name: str, mechanisms: Iterable[ScramMecha
             was_found = True
         except BrokerError as error:
             if error.code != ErrorCode.RESOURCE_NOT_FOUND:
+                raise
+        except ConnectError as error:
+            # WalrusMQ has deleted both credentials at the first request, so this client can't log in any more.
+            if not (is_own and was_found and error.reason == ConnectError.LOGIN):
                 raise
     if not was_found:
         raise BrokerError(ErrorCode.RESOURCE_NOT_FOUND, what, "there is no such user")

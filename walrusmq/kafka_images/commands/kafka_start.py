@@ -310,7 +310,7 @@ def _scram_user(text: str) -> tuple[str, Credential]:
     """Parse one ``--add-scram`` argument. Errors never quote it, since it contains a password."""
     from walrusmq.broker.metadata.users import check_hashing, checked_mechanism
     from walrusmq.protocol.errors import KafkaError
-    from walrusmq.protocol.scram import MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS, Credential
+    from walrusmq.protocol.scram import MIN_ITERATIONS, SCRAM_MECHANISMS, SINGLE_SALT_BYTES, Credential
 
     try:
         parsed = _SCRAM.fullmatch(text.strip())
@@ -321,7 +321,11 @@ def _scram_user(text: str) -> tuple[str, Credential]:
         name = given.get("name", "")
         iterations = int(given.get("iterations", MIN_ITERATIONS))
         mechanism = checked_mechanism(name.encode().decode(), SCRAM_MECHANISMS[parsed[1]])
-        salt = base64.b64decode(given["salt"], validate=True) if "salt" in given else secrets.token_bytes(SALT_BYTES)
+        salt = (
+            base64.b64decode(given["salt"], validate=True)
+            if "salt" in given
+            else secrets.token_bytes(SINGLE_SALT_BYTES)
+        )
         check_hashing(mechanism, iterations, salt)
 
         if "password" in given:
