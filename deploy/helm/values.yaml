@@ -61,7 +61,7 @@ objectStore:
   account: "" # for az://: the name of the storage account
   existingSecret: "" # has the keys access-key (not for gs://, or with account) and secret-key. Empty: the pod's own identity is used
 
-# One Service in front of the gateways, for clients outside Kubernetes.
+# One Service in front of the gateways, for clients outside Kubernetes. It needs auth.enabled, or loadBalancerSourceRanges.
 externalAccess:
   enabled: false
   host: "" # the name or IP address that those clients dial
@@ -72,13 +72,14 @@ externalAccess:
     annotations: {}
     loadBalancerSourceRanges: []
 
-# An Ingress for the overview page. It needs auth.enabled.
+# An Ingress for the overview page. It needs auth.enabled and tlsSecret.
 ingress:
   enabled: false
   host: "" # required: the name that browsers use
   path: / # or one such as /kafka. The Ingress needn't rewrite it
   className: "" # empty: the default class
-  tlsSecret: "" # a Secret with a certificate for host. Empty: passwords travel in clear text, unless your controller adds TLS
+  tlsSecret: "" # a Secret with a certificate for host
+  allowPlaintext: false # true: do without tlsSecret, as when your controller adds TLS by itself
   annotations: {}
 
 metrics:

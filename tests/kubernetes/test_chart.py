@@ -116,7 +116,8 @@ def test_the_pods_know_the_name_and_the_path_of_the_ingress(everything) -> None:
     assert list(ingress["metadata"]["annotations"].values()) == ["HTTPS"]
     assert everything["ConfigMap", "walrusmq"]["data"]["WALRUS_HTTP_PUBLIC_NAMES"] == "ops.example/kafka"
 
-    plain = render(IMAGE | {"auth": ON, "ingress": ON | {"host": "a.example"}, "config": {"http.public.names": "b"}})
+    without_tls = ON | {"host": "a.example", "allowPlaintext": True}
+    plain = render(IMAGE | {"auth": ON, "ingress": without_tls, "config": {"http.public.names": "b"}})
     assert plain["Ingress", "walrusmq"]["spec"]["rules"][0]["http"]["paths"][0]["path"] == "/"
     assert not plain["Ingress", "walrusmq"]["metadata"]["annotations"]
     assert plain["ConfigMap", "walrusmq"]["data"]["WALRUS_HTTP_PUBLIC_NAMES"] == "b,a.example"
@@ -190,6 +191,10 @@ def test_two_subcharts_get_valid_names_and_select_only_their_own_pods(name: str,
         ({"image": {"repository": "walrusmq", "tag": 1.0}}, "Put the tag in quotes"),
         ({"ingress": ON | {"host": "ops.example"}}, "ingress.enabled needs auth.enabled"),
         ({"ingress": ON, "auth": ON}, "needs ingress.host"),
+        ({"ingress": ON | {"host": "a.example"}, "auth": ON}, "needs ingress.tlsSecret.*ingress.allowPlaintext"),
+        ({"externalAccess": ON}, "needs auth.enabled.*loadBalancerSourceRanges"),
+        ({"externalAccess": ON, "tls": ON}, "needs auth.enabled"),
+        ({"externalAccess": ON | {"service": {"type": "NodePort"}}}, "gateway.security.protocol: PLAINTEXT"),
         ({"ingress": {"path": "/kafka(/.*)"}}, "ingress.path"),
         ({"objectStore": ON}, "needs objectStore.url"),
         ({"objectStore": ON | {"url": "s3://records", "account": "shopdata"}}, "only for az://"),
@@ -240,12 +245,29 @@ def test_a_pod_identity_on_azure_needs_no_secret() -> None:
     assert "REMOTE_STORAGE" not in repr(objects["StatefulSet", "walrusmq"])
 
 
+@pytest.mark.parametrize(
+    ("service", "more"),
+    [
+        ({}, {"auth": ON}),
+        ({"loadBalancerSourceRanges": ["10.0.0.0/8"]}, {}),
+        ({"type": "ClusterIP"}, {}),
+        ({"type": "NodePort"}, {"config": {"gateway.security.protocol": "PLAINTEXT"}}),
+    ],
+)
+def test_outside_clients_get_a_service_if_the_values_say_who_may_come_in(service, more) -> None:
+    spec = render(IMAGE | more | {"externalAccess": ON | {"service": service}})["Service", "walrusmq-external"]["spec"]
+    assert spec.items() >= ({"type": "LoadBalancer"} | service).items()
+
+
 def test_the_secret_and_tls_between_nodes_can_change_without_touching_the_clients() -> None:
     tls = {"betweenNodes": True, "allowPlaintextNodes": True}
     objects = render(IMAGE | {"tls": tls, "clusterSecret": {"existingSecret": "new", "previousSecret": "old"}})
     settings = Settings.load(environ=objects["ConfigMap", "walrusmq"]["data"])
     assert (settings.security_inter_broker_protocol, settings.allow_plaintext_nodes) == ("SSL", True)
-    assert settings.gateway_protocol == settings.http_security_protocol == "PLAINTEXT"
+    assert (settings.gateway_protocol, settings.uses_https(settings.http_listen._replace(host="0.0.0.0"))) == (
+        "PLAINTEXT",
+        False,
+    )
 
     pods = objects["StatefulSet", "walrusmq"]
     (container,) = pods["spec"]["template"]["spec"]["containers"]

@@ -8,7 +8,11 @@
 {{- fail "ingress.enabled needs auth.enabled. Without logins, whoever reaches the Ingress would see your topics, groups and clients." }}
 {{- end }}
 {{- $_ := required "ingress.enabled needs ingress.host, the name that browsers use." .Values.ingress.host }}
+{{- if not (or .Values.ingress.tlsSecret .Values.ingress.allowPlaintext) }}
+{{- fail "ingress.enabled needs ingress.tlsSecret. Without it, passwords and records may reach the Ingress in clear text. If your controller adds TLS by itself, set ingress.allowPlaintext." }}
 {{- end }}
+{{- end }}
+{{- include "walrusmq.checkExternalAccess" . }}
 {{- $known := .Files.Lines "files/settings.txt" }}
 {{- $managed := list "data.dir" "log.dir" "log.dirs" "node.id" "broker.id" "join" "join.or.found" "cluster.secret" "previous.cluster.secret" "allow.plaintext.nodes" "listen" "advertised.listener" "internal.listen" "http.listen" "health.listen" "gateway.listen" "drain.on.stop.ms" }}
 {{- range $key, $_ := .Values.config }}
@@ -26,6 +30,20 @@
 {{- include "walrusmq.checkNumbers" .config }}
 {{- if gt (int .replicationFactor) (int $.Values.replicaCount) }}
 {{- fail (printf "The topic %s has a replicationFactor above replicaCount. Leave it out to get up to three copies." .name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses to open a cluster without logins to the outside, unless the values say who may come in. */}}
+{{- define "walrusmq.checkExternalAccess" -}}
+{{- $service := .Values.externalAccess.service }}
+{{- $isStated := get (include "walrusmq.settings" . | fromYaml) "WALRUS_GATEWAY_SECURITY_PROTOCOL" }}
+{{- if and .Values.externalAccess.enabled (not .Values.auth.enabled) (not $isStated) }}
+{{- $why := "externalAccess.enabled needs auth.enabled. Without logins, whoever reaches the Service could read and delete everything." }}
+{{- if and (eq $service.type "LoadBalancer") (not $service.loadBalancerSourceRanges) }}
+{{- fail (print $why " For a private network, list its addresses in externalAccess.service.loadBalancerSourceRanges.") }}
+{{- else if eq $service.type "NodePort" }}
+{{- fail (printf "%s If only trusted clients reach your machines, add `gateway.security.protocol: %s` to config." $why (include "walrusmq.protocol" .)) }}
 {{- end }}
 {{- end }}
 {{- end }}
