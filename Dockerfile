@@ -1,4 +1,5 @@
-# One node of WalrusMQ: `docker build -t walrusmq .`, then `docker run -p 9092:9092 walrusmq`. See docs/guides/containers.md.
+# One node of WalrusMQ: `docker build -t walrusmq .`, then `docker run -p 127.0.0.1:9092:9092 walrusmq`.
+# See docs/guides/containers.md.
 ARG PYTHON_IMAGE=python:3.13-slim
 
 FROM ${PYTHON_IMAGE} AS build

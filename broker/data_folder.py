@@ -17,7 +17,7 @@ from pathlib import Path
 
 from walrusmq.consensus.reserve import NO_SPACE
 from walrusmq.consensus.transport.generated_secret import SECRET_NAME
-from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.files import CLOSED_MODE, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED, read_file, write_durably
 from walrusmq.runtime.system import PLAIN, native, system
 from walrusmq.runtime.text.saved_text import decode
@@ -236,7 +236,7 @@ class DataFolder:
 
     def _make(self) -> None:
         try:
-            os.makedirs(self.path, exist_ok=True)
+            os.makedirs(self.path, CLOSED_MODE, exist_ok=True)
         except FileExistsError:
             raise DataFolderError(
                 f"can't use the data folder {self.path}: it is a file, not a folder (setting data.dir chooses another)"

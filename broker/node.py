@@ -276,7 +276,7 @@ class Node:
         port_security.report_open_ports(
             [port for port in self._describe_ports() if port.name != settings.hosts_listener]
         )
-        logins.report_unused_settings(settings, self.image)
+        logins.report_lockout(settings, self.image)
         self.lifecycle.is_serving = True
 
     async def drain(self) -> None:
@@ -388,8 +388,12 @@ class Node:
             port_security.INTERNAL: self.internal_address,
             port_security.REGISTRY: None if self.registry.port is None else self.registry.port.address,
         }
+        between_nodes = self.encryption.between_nodes
         return port_security.describe_ports(
-            self.settings, {**self.addresses, **others}, needs_secret=self.cluster.cluster_secret.is_required
+            self.settings,
+            {**self.addresses, **others},
+            needs_secret=self.cluster.cluster_secret.is_required,
+            needs_node_tls=between_nodes is not None and not between_nodes.allows_plaintext,
         )
 
     def _follow_settings(self, change: MetadataChange) -> None:

@@ -21,7 +21,7 @@ from walrusmq.consensus.reserve import Reserve
 from walrusmq.consensus.snapshot import SNAPSHOT_SUFFIX, SnapshotStore
 from walrusmq.consensus.storage import FILE_NAME, load_hard_state, save_hard_state
 from walrusmq.consensus.sync_mark import SyncMark
-from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.files import CLOSED_MODE, Files
 from walrusmq.runtime.disk.recovery_table import judge
 from walrusmq.runtime.disk.whole_files import remove_unfinished
 
@@ -208,7 +208,7 @@ class GroupStorage:
 
     def _make_folder(self) -> None:
         if not self._files.exists(self._folder):
-            self._files.mkdir(self._folder)
+            self._files.mkdir(self._folder, CLOSED_MODE)
             self._files.sync_folder(os.path.dirname(self._folder))
 
     def _first_start(self, snapshot: Snapshot) -> Recovered:

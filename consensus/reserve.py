@@ -16,7 +16,7 @@ from functools import partial
 from threading import Lock
 from typing import Any, TypeVar, cast
 
-from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, Files
 from walrusmq.runtime.disk.whole_files import write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
@@ -179,8 +179,8 @@ class _DrawingFiles:
     def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:
         return self._with_space(max(1, len(data)), partial(self._files.pwrite, fd, data, position))
 
-    def mkdir(self, path: str, /) -> None:
-        self._with_space(BLOCK_BYTES, partial(self._files.mkdir, path))
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
+        self._with_space(BLOCK_BYTES, partial(self._files.mkdir, path, mode))
 
     def replace(self, source: str, target: str, /) -> None:
         """Replace a file, and refill the reserve with the freed space, so that repeated elections can't drain it."""

@@ -1,4 +1,4 @@
-"""Sets up SASL authentication, creates the first user, and warns about security settings that have no effect."""
+"""Sets up SASL authentication, creates the first user, and warns about settings that lock every client out."""
 
 from __future__ import annotations
 
@@ -14,6 +14,10 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.users import setting
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.logins import (
+    ANY_AUDIENCE,
+    ANY_ISSUER,
+    AUDIENCE,
+    ISSUER,
     KEYS,
     MECHANISMS,
     PASSWORD_MECHANISMS,
@@ -137,30 +141,11 @@ def hide_credentials(settings: Settings, image: ClusterImage, folder: str) -> No
     image.subscribe(check)
 
 
-def report_unused_settings(settings: Settings, image: ClusterImage) -> None:
-    """Warn about security settings and ACLs that have no effect, or that lock every client out."""
-    if settings.first_user is not None and not settings.has_logins:
-        logger.warning("first.user is set, but no port asks for a login: add SASL_SSL://host:port to listeners")
-    if settings.authorizer == "none":
-        if settings.super_users:
-            logger.warning("super.users is set, but everybody may do everything: set authorizer=standard")
-        _report_unenforced_acls(image)
-    elif not (settings.super_users or settings.allow_everyone_if_no_acl_found or image.acls.rules):
+def report_lockout(settings: Settings, image: ClusterImage) -> None:
+    """Warn if the ACLs lock every client out."""
+    has_way_in = settings.super_users or settings.allow_everyone_if_no_acl_found or image.acls.rules
+    if settings.protection.has_acls and not has_way_in:
         logger.warning("there is no ACL yet, so nobody may do anything: set super.users")
-
-
-def _report_unenforced_acls(image: ClusterImage) -> None:
-    """Warn once that this node ignores the cluster's ACLs: now, or when the first ACL is added."""
-    was_logged = False
-
-    def check(*_: object) -> None:
-        nonlocal was_logged
-        if image.acls.rules and not was_logged:
-            was_logged = True
-            logger.warning("the cluster has ACLs, but this node ignores them: set authorizer=standard on all nodes")
-
-    check()
-    image.subscribe(check)
 
 
 def _first_password(settings: Settings) -> str:
@@ -198,5 +183,15 @@ def _refuse_incomplete_logins(settings: Settings) -> None:
         return
     if not settings.sasl_oauthbearer_jwks_endpoint_url:
         raise SettingError(f"{reported}, so set {KEYS}: only signed tokens are accepted")
+    for expected_name, waiver, stranger in (
+        (ISSUER, ANY_ISSUER, "another issuer with the same keys"),
+        (AUDIENCE, ANY_AUDIENCE, "another application"),
+    ):
+        if not (settings.value(expected_name) or "").strip(", ") and not settings.value(waiver):
+            raise SettingError(
+                f"{reported}, so set {expected_name}: otherwise a token of {stranger} would log in. To allow that, "
+                f"set {waiver}=true"
+            )
+
     if find_spec("jwt") is None or find_spec("cryptography") is None:
         raise SettingError(f"{reported}, which needs {the_extra('oauth')}")

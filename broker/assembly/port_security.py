@@ -22,14 +22,15 @@ _SETTINGS = {LISTEN: LISTEN, GATEWAY: "gateway.listen"}
 
 
 def describe_ports(
-    settings: Settings, bound: Mapping[str, HostPort | None], *, needs_secret: bool
+    settings: Settings, bound: Mapping[str, HostPort | None], *, needs_secret: bool, needs_node_tls: bool
 ) -> list[PortSecurity]:
     """Describe all ports.
 
     ``bound`` has the addresses that were really bound. Its keys are the names of listeners, `GATEWAY`, `HTTP`,
     `INTERNAL` and `REGISTRY`.
     """
-    found = [*_for_clients(settings), _for_http(settings), _for_nodes(settings, needs_secret=needs_secret)]
+    for_nodes = _for_nodes(settings, needs_secret=needs_secret, has_tls=needs_node_tls)
+    found = [*_for_clients(settings), _for_http(settings), for_nodes]
     if (registry := bound.get(REGISTRY)) is not None:
         found.append(_for_registry(settings, Address(*registry)))
 
@@ -80,7 +81,7 @@ def _for_clients(settings: Settings) -> Iterator[PortSecurity]:
 def _for_http(settings: Settings) -> PortSecurity:
     protection = settings.protection
     address = settings.http_listen
-    has_tls = settings.http_security_protocol == "SSL"
+    has_tls = settings.uses_https(address)
     needs_certificate = protection.certificates_for_http is not None
     if not (protection.has_logins or needs_certificate):
         permissions = "with the rights of User:ANONYMOUS" if protection.has_acls else "to names and metrics"
@@ -100,7 +101,7 @@ def _for_http(settings: Settings) -> PortSecurity:
 
 def _for_registry(settings: Settings, address: Address) -> PortSecurity:
     protection = settings.protection
-    has_tls = settings.http_security_protocol == "SSL"
+    has_tls = settings.uses_https(address)
     needs_certificate = protection.certificates_for_http is not None
     if not (protection.has_logins or needs_certificate):
         return _open(REGISTRY, address, _anonymous_permissions(settings))
@@ -111,13 +112,15 @@ def _for_registry(settings: Settings, address: Address) -> PortSecurity:
     return _closed(REGISTRY, address, who, "set http.security.protocol=SSL", has_tls=has_tls or needs_certificate)
 
 
-def _for_nodes(settings: Settings, *, needs_secret: bool) -> PortSecurity:
+def _for_nodes(settings: Settings, *, needs_secret: bool, has_tls: bool) -> PortSecurity:
     address = settings.internal_listen
-    has_tls = settings.security_inter_broker_protocol == "SSL" and not settings.allow_plaintext_nodes
+    is_stated = settings.security_inter_broker_protocol is not None
     if needs_secret or has_tls:
         secret = "cluster.secret" if settings.cluster_secret else "the file cluster.secret in the data folder"
-        who = _describe_credentials({secret: needs_secret, "a certificate": has_tls})
+        who = _describe_credentials({secret: needs_secret, "a certificate": has_tls and is_stated})
         advice = "set security.inter.broker.protocol=SSL, in the two rolling restarts that docs/guides/tls.md describes"
+        if settings.has_node_tls and not is_stated:
+            advice = "upgrade all nodes, set them up alike, and unset feature.level.max and allow.plaintext.nodes"
         described = _closed(INTERNAL, address, who, advice, has_tls=has_tls)
     else:
         described = _open(INTERNAL, address, ", as a node")

@@ -18,6 +18,7 @@ from walrusmq.broker.cluster.outvoted import OutvotedFlag, set_aside_if_outvoted
 from walrusmq.broker.cluster.registration import end_draining
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
+from walrusmq.broker.security import lost_protections
 from walrusmq.consensus.errors import Outvoted
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
@@ -107,7 +108,10 @@ class Startup:
             logger.info("nothing is restored: this node has joined cluster %s", identity.cluster_id)
 
     async def open_logs(self, stop_log: Callable[[], Awaitable[None]]) -> FolderVerdict:
-        """Replay the journal and the metadata log, and judge the folder. Raises MetadataMissing, OSError."""
+        """Replay the journal and the metadata log, and judge the folder.
+
+        Raises MetadataMissing, SettingError, OSError.
+        """
         stamps = self.folder.stamps
         store = self._store
         run = self._run
@@ -146,6 +150,7 @@ class Startup:
                 f"{self.folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
                 "its topics folder away to start empty. If its cluster has other nodes, name one in join"
             )
+        lost_protections.check_stored_log(self._parts)
         logins.hide_credentials(self._parts.settings, self._parts.image, self._metadata)
         return verdict
 
@@ -155,6 +160,7 @@ class Startup:
         await check_before_registering(self._parts, addresses)
         await self._cluster.register(addresses)
         record_use(self._urgent_files, self._store.folder)
+        await lost_protections.check_cluster(self._parts)
         await end_draining(self._parts.me, self._parts.image, self._parts.proposer)
 
         feature_levels = FeatureLevels(self._parts.image, self._parts.proposer)

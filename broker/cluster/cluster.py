@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.cluster.cluster_secret import ClusterSecret
 from walrusmq.broker.cluster.errors import NoClusterYet
 from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster, wait_for_member
+from walrusmq.broker.cluster.node_tls import require_tls_if_common
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
@@ -196,7 +197,7 @@ class Cluster:
 
         self.registration.listen_addresses = listen_addresses
         await self.registration.register()
-        self.cluster_secret.require_if_proven(self._drop_unproven)
+        self._tighten_internal_port()
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
@@ -402,7 +403,15 @@ class Cluster:
         """Called when the metadata log advances."""
         if self._multi_node is not None:
             self._multi_node.on_change(now_s)
-            self.cluster_secret.require_if_proven(self._drop_unproven)
+            self._tighten_internal_port()
+
+    def _tighten_internal_port(self) -> None:
+        self.cluster_secret.require_if_proven(self._drop_unproven)
+        require_tls_if_common(self._parts, self._drop_plaintext)
+
+    def _drop_plaintext(self) -> None:
+        if self._multi_node is not None:
+            self._multi_node.peers.transport.drop_plaintext()
 
     def _drop_unproven(self) -> None:
         if self._multi_node is not None:

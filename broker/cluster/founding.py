@@ -37,7 +37,7 @@ def listening_time_s(settings: Settings) -> float:
     """How long a node listens for its cluster. It doesn't wait unless ``internal.listen`` is set to a fixed port."""
     if not settings.is_given("internal.listen") or not settings.internal_listen.port:
         return 0.0
-    handshakes_s = TLS_WAIT_S if settings.security_inter_broker_protocol == "SSL" else 0.0
+    handshakes_s = TLS_WAIT_S if settings.has_node_tls else 0.0
     refusal_s = SLOW_REFUSAL_WAIT_S if system.refuses_slowly else 0.0
     return handshakes_s + refusal_s + (LOCAL_WAIT_S if settings.cluster_secret is None else NETWORK_WAIT_S)
 

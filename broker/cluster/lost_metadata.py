@@ -20,7 +20,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.sync_mark import MARK_FILE
-from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.files import CLOSED_MODE, Files
 from walrusmq.runtime.network.address import Address
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
 from walrusmq.segments.stamps import Stamp, read_stamp
@@ -71,7 +71,7 @@ async def rejoin_if_lost(
 
     me.has_joined = True  # Otherwise the node would found a new cluster with its empty log.
     folder.keep(me)
-    files.mkdir(metadata)
+    files.mkdir(metadata, CLOSED_MODE)
     folder.stamps.mark_as_restored()
     kept = "" if corruption is None else storage.set_aside()
     if is_outvoted:

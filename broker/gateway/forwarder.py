@@ -30,7 +30,7 @@ class Forwarder:
         self, node: Services, node_ports: list[Port], encryption: Encryption, limits: ConnectionLimits
     ) -> None:
         """``node_ports`` are this node's ordinary client ports, through which it forwards requests to itself."""
-        prefers_tls = self.serves_all_listeners and node.settings.security_inter_broker_protocol == "SSL"
+        prefers_tls = self.serves_all_listeners and node.settings.has_node_tls
         self.upstreams = Upstreams(node, node_ports, encryption, prefers_tls=prefers_tls)
         self.response_memory = ResponseMemory(limits.buffered_bytes, node.awake)
         self.clients: dict[Connection, tuple[Links, Account]] = {}

@@ -161,6 +161,12 @@ def _count_rare_use(command_class: type) -> bool:
     return True
 
 
+def command_class(payload: bytes) -> type | None:
+    """Which command this is, without decoding it. None if its number is unknown."""
+    kind = _BY_NUMBER.get(int.from_bytes(payload[:2]))
+    return None if kind is None else kind.command
+
+
 def is_long(payload: bytes) -> bool:
     """Whether reading and applying the command may take more than about a millisecond."""
     return len(payload) >= LONG_COMMAND_BYTES or int.from_bytes(payload[:2]) == _BY_CLASS[RemoveNode].number

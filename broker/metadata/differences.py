@@ -121,8 +121,6 @@ def omissions(node_id: int, image: ImageState, settings: Settings) -> Iterator[F
         return
 
     advice = "restart it with its former settings. If you meant this, the warning ends at its next restart"
-    if lost := [name for name in node.former_profile.protections if name in node.profile.absent_protections]:
-        yield warning(f"node {node_id} has lost protections in its last restart: {'; '.join(lost)}", advice)
 
     # A limit returns to its default while a long retention stays. Nobody has asked for that mix.
     kept = ", ".join(_pair(name, settings.value(name)) for name in _unstated_names(image.nodes.values(), settings))

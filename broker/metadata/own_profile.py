@@ -1,6 +1,6 @@
 """Builds the *profile* that a node registers: the cluster settings that it states, its capabilities and protections.
 
-Nodes of different versions compare capabilities and protections by their names, so the names must never change.
+Nodes of different versions compare capabilities by their names, so the names must never change.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from functools import cache
 from importlib.util import find_spec
 
 from walrusmq.broker.metadata.capabilities import CODECS_EXTRA, SCHEMAS_EXTRA
+from walrusmq.broker.metadata.own_protections import protections_of
 from walrusmq.broker.metadata.profiles import Capability, NodeProfile, StatedValue
-from walrusmq.broker.settings.listeners import CLIENT_LISTENER, PLAINTEXT, client_ports
-from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
+from walrusmq.broker.settings.listeners import CLIENT_LISTENER, PLAINTEXT
+from walrusmq.broker.settings.logins import MECHANISMS, mechanisms_in
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, Settings
-from walrusmq.runtime.network.address import is_loopback
 
 #: The packages whose presence shows that an extra is installed. They are only located, since imports slow a start down.
 EXTRAS = {CODECS_EXTRA: ("cramjam",), SCHEMAS_EXTRA: ("avro", "jsonschema", "google")}
@@ -22,18 +22,18 @@ EXTRAS = {CODECS_EXTRA: ("cramjam",), SCHEMAS_EXTRA: ("avro", "jsonschema", "goo
 
 def profile_of(settings: Settings) -> NodeProfile:
     """Describe the settings that the node was started with."""
-    protections = list(_protections(settings))
+    protections = list(protections_of(settings))
     return NodeProfile(
         settings=[_stated_value(name, settings) for name in CLUSTER_SETTINGS if settings.is_stated(name)],
         capabilities=list(_capabilities(settings)),
-        protections=[name for name, is_on in protections if is_on],
-        absent_protections=[name for name, is_on in protections if not is_on],
+        protections=[each.name for each in protections if each.is_on],
+        absent_protections=[each.name for each in protections if not each.is_on],
     )
 
 
 def absent_protections(settings: Settings) -> list[str]:
     """The ways to keep clients out that this node doesn't use."""
-    return [name for name, is_on in _protections(settings) if not is_on]
+    return [each.name for each in protections_of(settings) if not each.is_on]
 
 
 def _stated_value(name: str, settings: Settings) -> StatedValue:
@@ -66,35 +66,6 @@ def _capabilities(settings: Settings) -> Iterator[Capability]:
     if settings.protection.has_acls and settings.super_users:
         users = {user.strip() for user in settings.super_users.split(";")} - {""}
         yield Capability(name="super.users", value=";".join(sorted(users)))
-
-
-def _protections(settings: Settings) -> Iterator[tuple[str, bool]]:
-    """Each protection that applies to this node, and whether the node has it. A certificate counts as a login."""
-    protection = settings.protection
-    yield "authorizer", protection.has_acls
-    if protection.has_acls:
-        yield "allow.everyone.if.no.acl.found=false", not settings.allow_everyone_if_no_acl_found
-
-    open_ports = [port for port in protection.ports if port.is_open]
-    has_logins = len(open_ports) < len(protection.ports)
-    yield "listeners with logins", has_logins
-    if has_logins:
-        yield "logins on all listeners", not open_ports
-        yield "logins on all listeners beyond loopback", all(is_loopback(port.address.host) for port in open_ports)
-
-    protocols = dict(client_ports(settings))
-    yield "TLS on all listeners", all(protocol.endswith("SSL") for protocol in protocols.values())
-    yield "http.security.protocol=SSL", settings.http_security_protocol == "SSL"
-
-    for port in protection.ports:
-        has_tls = protocols[port.name].endswith("SSL")
-        yield f"SASL on {port.name}", port.needs_login
-        yield f"TLS on {port.name}", has_tls
-        if has_tls:
-            yield f"ssl.client.auth=required on {port.name}", port.needs_certificate
-
-    if TOKEN_MECHANISM in _mechanisms(settings):
-        yield "sasl.oauthbearer.expected.issuer", bool(settings.sasl_oauthbearer_expected_issuer)
 
 
 def _mechanisms(settings: Settings) -> tuple[str, ...]:

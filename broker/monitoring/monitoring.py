@@ -147,7 +147,7 @@ class Monitoring:
             (address.host, address.port),
             pages,
             host_guard,
-            credentials=self._encryption.http,
+            credentials=self._encryption.for_http(address),
             max_token_bytes=rules.max_frame_bytes if rules is not None and rules.tokens is not None else 0,
             max_logging_in=min(MAX_LOGGING_IN, settings.max_open_files // FILES_PER_LOGIN),
         )

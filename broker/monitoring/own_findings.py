@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata import differences
 from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S, Encryption
+from walrusmq.broker.settings.protection import has_sample_secret
 from walrusmq.findings.finding import Finding, to_wire, warning
 from walrusmq.findings.wording import roughly
 from walrusmq.protocol.messages.internal.describe_activity import NodeHealth
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
 
 MAX_STALE_PARTITIONS = 5
 MAX_REFUSED_CLIENTS = 5
-SAMPLE_SECRETS = ("the same long secret on all nodes", "change this before others can reach it")
-"""The values of ``cluster.secret`` in the manual and in ``deploy/compose.yaml``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,8 +80,7 @@ def unfinished_changes(node: Subject) -> Iterator[Finding]:
 
 def sample_secret(node: Subject) -> Iterator[Finding]:
     """Report a cluster secret that anybody can look up. It names no node, so that all nodes make one finding."""
-    secret = node.services.settings.cluster_secret
-    if secret is not None and secret.text.strip("\"' ") in SAMPLE_SECRETS:
+    if has_sample_secret(node.services.settings):
         yield warning(
             "cluster.secret is the sample from the manual or the Compose file, so anybody knows it",
             "make one with `openssl rand -hex 32`, and change over as docs/guides/logins.md describes",

@@ -23,7 +23,7 @@ from walrusmq.broker.object_store.store_options import open_cloud_store, report_
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
-from walrusmq.runtime.disk.files import Buffer, OsFiles, keep_to_owner
+from walrusmq.runtime.disk.files import CLOSED_MODE, Buffer, OsFiles, keep_to_owner
 from walrusmq.runtime.system import system
 from walrusmq.runtime.work.background import Background
 
@@ -283,8 +283,8 @@ class _Obstore:
     async def _write(self, key: str, timeout_s: float | None) -> AsyncIterator[Any]:
         try:
             async with self._call(key, timeout_s) as store:
-                if self._folder is not None and os.path.dirname(key).endswith(f"/{SNAPSHOTS}"):
-                    await self._thread.run(partial(_make_private, f"{self._folder}/{os.path.dirname(key)}"))
+                if self._folder is not None:
+                    await self._thread.run(partial(_close_folders_of, self._folder, key))
                 yield store
         except ObjectMissing:
             raise Rejected(f'{self._url} answers a write with "not found": check the bucket and endpoint') from None
@@ -313,7 +313,7 @@ class _Obstore:
 
         if self._folder is not None:
             try:
-                os.makedirs(self._folder, exist_ok=True)
+                os.makedirs(self._folder, CLOSED_MODE, exist_ok=True)
             except OSError as error:
                 raise ValueError(f"the folder {self._folder} can't be made: {error.strerror}") from None
             return LocalStore(self._folder, automatic_cleanup=False)
@@ -344,6 +344,15 @@ def _kind_of(error: Exception) -> type[StoreError]:
 
     is_rejected = isinstance(error, UnauthenticatedError) or re.search(REJECTED, str(error))
     return Rejected if is_rejected and IDLE_UPLOAD not in str(error) else StoreError
+
+
+def _close_folders_of(root: str, key: str) -> None:
+    """Make a new cluster's folder closed to others. A user may have made the store's own folder, and left it open."""
+    top, slash, _ = key.partition("/")
+    if slash:
+        OsFiles().mkdir(f"{root}/{top}", CLOSED_MODE)
+    if os.path.dirname(key).endswith(f"/{SNAPSHOTS}"):
+        _make_private(f"{root}/{os.path.dirname(key)}")
 
 
 def _make_private(folder: str) -> None:

@@ -17,7 +17,7 @@ from functools import partial
 from itertools import count
 from typing import cast
 
-from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.files import CLOSED_MODE, Buffer, Files
 from walrusmq.runtime.disk.whole_files import remove_if_present, write_exactly
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.work.background import Background
@@ -230,7 +230,7 @@ class BlockCache:
 
     def _write(self, path: str, data: Buffer) -> int:
         files = self._files
-        files.mkdir(self._folder)
+        files.mkdir(self._folder, CLOSED_MODE)
         fd = files.open(path, create=True)
         try:
             write_exactly(files, fd, data, 0)

@@ -40,11 +40,10 @@ class RegistryPort:
     def __init__(self, parts: NodeParts, services: Services, registry: Registry, address: Address) -> None:
         settings = parts.settings
         logins = services.logins
-        credentials = parts.encryption.http
 
         self._parts = parts
         self._registry = registry
-        self._scheme = "http" if credentials is None else "https"
+        self._scheme = "https" if settings.uses_https(address) else "http"
 
         is_protected = settings.protection.is_on
         self._guard = PageGuard(settings, parts.lifecycle, logins, parts.encryption.user_of) if is_protected else None
@@ -59,7 +58,7 @@ class RegistryPort:
             each: HttpServer(
                 (each.host, each.port),
                 {},
-                credentials=credentials,
+                credentials=parts.encryption.for_http(each),
                 max_token_bytes=logins.rules.max_frame_bytes if logins is not None and logins.accepts_tokens else 0,
                 max_logging_in=connections,
                 max_connections=connections,

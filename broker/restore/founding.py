@@ -25,10 +25,12 @@ from walrusmq.broker.restore.old_defaults import keep_cluster_values, keep_defau
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources, utc
 from walrusmq.broker.restore.survey import Survey
+from walrusmq.broker.security.lost_protections import check_restored
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.disk.files import CLOSED_MODE
 from walrusmq.runtime.disk.whole_files import write_whole
 from walrusmq.runtime.system import system
 from walrusmq.runtime.text import shell_commands
@@ -67,7 +69,7 @@ class _Plan:
 async def restore(
     parts: NodeParts, folder: DataFolder, files: Files, founder: NodeIdentity, own_bucket: Bucket
 ) -> NodeIdentity:
-    """Returns the identity that the folder now has. Raises NotRestorable, DataFolderError."""
+    """Returns the identity that the folder now has. Raises NotRestorable, DataFolderError, SettingError."""
     settings = parts.settings
     assert settings.restore is not None
     assert settings.remote_storage_url is not None
@@ -148,8 +150,7 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
 
     if nodes := sorted(image.node_configs.keys() - {ALL_NODES}):
         plan.warnings.append(f"settings for single nodes aren't restored, and nodes {', '.join(nodes)} had some")
-    if image.acls.rules and settings.authorizer == "none":
-        plan.warnings.append("the ACLs have no effect, because this node has no authorizer")
+    check_restored(image, settings)
 
     settings.change(image.node_configs.get(ALL_NODES, {}), {})
     profile = None
@@ -182,7 +183,7 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
 async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now_ms: int) -> None:
     """Write the files that the restored node starts from. Raises OSError."""
     topics = os.path.join(folder, TOPICS_FOLDER)
-    await thread.run(partial(files.mkdir, topics))
+    await thread.run(partial(files.mkdir, topics, CLOSED_MODE))
 
     for topic, index, partition in plan.image.partitions():
         pending = plan.pending[index] if topic.name == OFFSETS_TOPIC else []

@@ -10,6 +10,7 @@ from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.broker.server.logins import Logins
 from walrusmq.broker.server.mechanisms import PLAIN
 from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.listeners import client_ports
 from walrusmq.runtime.network.address import is_loopback
 
 NEEDS_CERTIFICATE = (
@@ -17,8 +18,8 @@ NEEDS_CERTIFICATE = (
     b"The node asks for one if it has http.security.protocol=SSL.\n"
 )
 NEEDS_TLS = (
-    b"PLAIN isn't in sasl.enabled.mechanisms, so no password may cross the network in clear text. "
-    b"Give the node http.security.protocol=SSL.\n"
+    b"This login would cross the network in clear text, unlike those of Kafka clients. Give the node "
+    b"http.security.protocol=SSL. Behind a proxy that adds TLS, set it to PLAINTEXT.\n"
 )
 
 
@@ -33,7 +34,9 @@ class PageGuard:
         self._logins = logins
         self._user_of = user_of
         self._needs_certificate = settings.protection.certificates_for_http is not None
-        self._has_tls = settings.http_security_protocol == "SSL"
+        self._is_protocol_stated = settings.http_security_protocol is not None
+        self._implies_tls = settings.protection.implies_tls
+        self._has_clear_logins = any(protocol == "SASL_PLAINTEXT" for _, protocol in client_ports(settings))
         self._is_opened_on_purpose = settings.is_chosen("http.listen")
 
     async def answer(self, page: Page, request: HttpRequest) -> HttpResponse:
@@ -50,8 +53,10 @@ class PageGuard:
         if logins is None:
             return await page(request)
 
-        may_send_password = self._has_tls or is_loopback(request.peer) or PLAIN in logins.rules.mechanisms
-        if not may_send_password and not logins.accepts_tokens:
+        # Unasked, a password or a token crosses the network in clear text only if it can on a port for Kafka's clients.
+        is_safe = self._is_protocol_stated or self._implies_tls or is_loopback(request.peer)
+        may_send_password = is_safe or (self._has_clear_logins and PLAIN in logins.rules.mechanisms)
+        if not may_send_password and not (self._has_clear_logins and logins.accepts_tokens):
             return HttpResponse(403, NEEDS_TLS)
         return await after_login(
             logins, page, request, accepts_passwords=may_send_password and logins.accepts_passwords

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.ports import Port
@@ -16,6 +17,7 @@ from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
+    from walrusmq.runtime.network.address import Address
     from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
     from walrusmq.runtime.tls.handshakes import TlsDialer
 
@@ -36,11 +38,11 @@ class Encryption:
     """Gives each port its TLS files, and reloads them. The TLS modules are imported only if a port uses TLS."""
 
     def __init__(self, settings: Settings) -> None:
-        #: The TLS files of the internal port and of the HTTP port. Each is None if its port doesn't use TLS.
+        #: The TLS files of the internal port. None if it doesn't use TLS.
         self.between_nodes: Credentials | None = None
-        self.http: Credentials | None = None
         #: The TLS files of the client ports, by listener name.
         self.for_clients: dict[str, Credentials] = {}
+        self._https: Credentials | None = None
         self._settings = settings
         self._user_of: Callable[[str], str] = str
         self._all: dict[TlsOptions, Credentials] = {}
@@ -55,25 +57,19 @@ class Encryption:
 
         for name, protocol in client_ports(settings):
             if protocol.endswith("SSL"):
-                self.for_clients[name] = self._load(name, protocol)
-        if settings.security_inter_broker_protocol == "SSL":
-            self.between_nodes = self._load("", "SSL", "required", is_for_nodes=True)
-        if settings.http_security_protocol == "SSL":
-            self.http = self._load_for_http()
+                self.for_clients[name] = self._load(self._options(name, protocol))
+        if settings.has_node_tls:
+            self.between_nodes = self._load(self._options_for_nodes())
+
+        http_ports = (settings.http_listen, settings.schema_registry_listen, *settings.more_registry_addresses)
+        if any(map(settings.uses_https, filter(None, http_ports))):
+            self._https = self._load(self._options_for_http())
         self._refuse_useless_gateway()
 
         if self._all:
             self._user_of = _principal_rules(settings)
             self._warn_of_expiry()
             self._tasks.every(lambda: CHECK_S, self._check, "reading the TLS files")
-        elif settings.ssl_certificate_location is not None:
-            logger.warning("ssl.certificate.location is set, but no port uses TLS: add SSL://host:port to listeners")
-
-        if settings.ssl_client_auth != "none" and all(protocol != "SSL" for _, protocol in client_ports(settings)):
-            logger.warning(
-                "ssl.client.auth only applies to listeners with the protocol SSL, and there is none. For SASL_SSL, set "
-                "listener.name.NAME.ssl.client.auth"
-            )
 
     async def stop(self) -> None:
         """Stop watching the files."""
@@ -83,6 +79,10 @@ class Encryption:
         """A port for clients, with its certificate if it needs one."""
         credentials = self.for_clients[name] if protocol.endswith("SSL") else None
         return Port(name, protocol, key, credentials, self._user_of)
+
+    def for_http(self, address: Address) -> Credentials | None:
+        """The TLS files of the overview page or the schema registry on this address. None for plain HTTP."""
+        return self._https if self._settings.uses_https(address) else None
 
     def user_of(self, certificate: bytes) -> str:
         """The user that a client's certificate, in DER, stands for. Raises ValueError."""
@@ -111,16 +111,37 @@ class Encryption:
             path: at_s for credentials in self._all.values() for path, at_s in credentials.loaded.expiries_s.items()
         }
 
-    def _load_for_http(self) -> Credentials:
-        """Load the HTTP port's files.
+    def _options_for_nodes(self) -> TlsOptions:
+        """If TLS is only the default, the certificates may be fit for nothing but clients' ports.
 
-        A client certificate is optional in the handshake, since health probes have none. `PageGuard` requires it for
-        the other pages.
+        So neither node checks the other's. Both prove ``cluster.secret`` in a way that only holds for this connection.
         """
+        settings = self._settings
+        options = self._options_for_other_port()
+        if settings.security_inter_broker_protocol is None:
+            return replace(options, ca=None, client_auth="none", allows_plaintext=True, trusts_any_server=True)
+        return replace(
+            options, client_auth="required", is_for_nodes=True, allows_plaintext=settings.allow_plaintext_nodes
+        )
+
+    def _options_for_http(self) -> TlsOptions:
+        """A client certificate is optional in the handshake, since health probes have none.
+
+        `PageGuard` requires it for the other pages.
+        """
+        options = self._options_for_other_port()
         followed = self._settings.protection.certificates_for_http
         if followed is None:
-            return self._load("", "SSL", "none")
-        return self._load("", "SSL", "requested", trusts_like=followed)
+            return replace(options, client_auth="none")
+
+        like = self.for_clients[followed].options
+        return replace(options, client_auth="requested", ca=like.ca, ca_password=like.ca_password)
+
+    def _options_for_other_port(self) -> TlsOptions:
+        """The node's own files. If only its listeners have some, those of the first."""
+        if self._settings.ssl_certificate_location is None:
+            return next(iter(self.for_clients.values())).options
+        return self._options("", "SSL")
 
     def _refuse_useless_gateway(self) -> None:
         """Raise SettingError if the listener that the gateway forwards to would reject the gateway's certificate."""
@@ -140,23 +161,15 @@ class Encryption:
                 f"{why}. With ssl.client.auth, it must allow both serverAuth and clientAuth"
             )
 
-    def _load(
-        self,
-        listener: str,
-        protocol: str,
-        client_auth: str | None = None,
-        *,
-        is_for_nodes: bool = False,
-        trusts_like: str | None = None,
-    ) -> Credentials:
-        from walrusmq.runtime.tls.credentials import BadCredentials, Credentials, TlsOptions
+    def _options(self, listener: str, protocol: str) -> TlsOptions:
+        from walrusmq.runtime.tls.credentials import TlsOptions
 
         settings = self._settings
         certificate = tls_setting(settings, listener, protocol, "ssl.certificate.location")
         key = tls_setting(settings, listener, protocol, "ssl.key.location")
         password = tls_setting(settings, listener, protocol, "ssl.key.password")
-        ca = tls_setting(settings, trusts_like or listener, protocol, "ssl.ca.location")
-        ca_password = tls_setting(settings, trusts_like or listener, protocol, "ssl.ca.password")
+        ca = tls_setting(settings, listener, protocol, "ssl.ca.location")
+        ca_password = tls_setting(settings, listener, protocol, "ssl.ca.password")
         asked = tls_setting(settings, listener, protocol, "ssl.client.auth")
 
         enabled = settings.ssl_enabled_protocols.strip().lower()
@@ -165,17 +178,18 @@ class Encryption:
             where = settings.origin("ssl.enabled.protocols")
             raise SettingError(f"ssl.enabled.protocols ({where}) must have {' or '.join(VERSIONS)}")
 
-        options = TlsOptions(
+        return TlsOptions(
             certificate=certificate,
             key=key,
             key_password=password and password.text,
             ca=ca,
             ca_password=ca_password and ca_password.text,
-            client_auth=client_auth or asked,
+            client_auth=asked,
             versions=versions,
-            is_for_nodes=is_for_nodes,
-            allows_plaintext=is_for_nodes and settings.allow_plaintext_nodes,
         )
+
+    def _load(self, options: TlsOptions) -> Credentials:
+        from walrusmq.runtime.tls.credentials import BadCredentials, Credentials
 
         try:
             if options not in self._all:

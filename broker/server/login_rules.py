@@ -15,6 +15,7 @@ class TokenRules:
     keys_location: str
     refresh_ms: int
     audiences: tuple[str, ...]
+    """Empty if a token may be for any audience."""
     issuer: str | None
     subject_claim: str
     clock_skew_s: int

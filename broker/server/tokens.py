@@ -107,7 +107,7 @@ def _claims(token: str, keys: list[Key], rules: TokenRules) -> dict[str, Any]:
                     token,
                     _bound(key.key, header["alg"]),
                     list(key.algorithms),
-                    {"require": ["exp", rules.subject_claim]},
+                    {"require": ["exp", rules.subject_claim], "verify_aud": bool(rules.audiences)},
                     audience=list(rules.audiences) or None,
                     issuer=rules.issuer,
                     leeway=rules.clock_skew_s,

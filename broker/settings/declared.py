@@ -341,10 +341,11 @@ class TlsSettings:
     ssl_enabled_protocols: str = kafkas(
         AnyText(ConfigType.LIST), "TLSv1.2,TLSv1.3", "The versions of TLS. Older ones are never accepted."
     )
-    security_inter_broker_protocol: Literal["PLAINTEXT", "SSL"] = kafkas(
+    security_inter_broker_protocol: Literal["PLAINTEXT", "SSL"] | None = kafkas(
         Choice("PLAINTEXT", "SSL", because="nodes log in to each other with cluster.secret"),
-        "PLAINTEXT",
-        "The protocol of internal.listen. The same on all nodes.",
+        None,
+        "The protocol of internal.listen. The same on all nodes. With SSL, nodes also check each other's certificates. "
+        "Unset: beyond loopback, it uses TLS if the listeners do.",
     )
     allow_plaintext_nodes: bool = ours(
         Boolean(),
@@ -358,10 +359,11 @@ class TlsSettings:
         "else of the first listener.",
         scope=Scope.CAPABILITY,
     )
-    http_security_protocol: Literal["PLAINTEXT", "SSL"] = ours(
+    http_security_protocol: Literal["PLAINTEXT", "SSL"] | None = ours(
         Choice("PLAINTEXT", "SSL"),
-        "PLAINTEXT",
-        "The protocol of http.listen and of the schema registry. SSL means HTTPS.",
+        None,
+        "The protocol of http.listen and of the schema registry. SSL means HTTPS. Unset: beyond loopback, they use TLS "
+        "if the listeners do.",
         scope=Scope.CAPABILITY,
     )
 

@@ -12,6 +12,7 @@ from walrusmq.broker.settings.value_types import (
     MAX_INT32,
     MAX_INT64,
     AnyText,
+    Boolean,
     ConfigType,
     HiddenText,
     Integer,
@@ -24,6 +25,10 @@ PASSWORD_MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 TOKEN_MECHANISM = "OAUTHBEARER"
 MECHANISMS = "sasl.enabled.mechanisms"
 KEYS = "sasl.oauthbearer.jwks.endpoint.url"
+ISSUER = "sasl.oauthbearer.expected.issuer"
+ANY_ISSUER = "sasl.oauthbearer.allow.unverified.issuer"
+AUDIENCE = "sasl.oauthbearer.expected.audience"
+ANY_AUDIENCE = "sasl.oauthbearer.allow.unverified.audience"
 
 
 @section("Authentication", Scope.NODE)
@@ -87,10 +92,19 @@ class LoginSettings:
     sasl_oauthbearer_expected_audience: str = kafkas(
         AnyText(ConfigType.LIST),
         "",
-        "A token must be for one of these audiences. Empty: a token must have no audience.",
+        "A token must be for one of these audiences. OAUTHBEARER needs it.",
     )
     sasl_oauthbearer_expected_issuer: str | None = kafkas(
-        AnyText(ConfigType.STRING), None, "The issuer that a token must name. Unset: any.", scope=Scope.CAPABILITY
+        AnyText(ConfigType.STRING),
+        None,
+        "The issuer that a token must name. OAUTHBEARER needs it.",
+        scope=Scope.CAPABILITY,
+    )
+    sasl_oauthbearer_allow_unverified_audience: bool = kafkas(
+        Boolean(), False, "If no audience is expected, accept the tokens for any application."
+    )
+    sasl_oauthbearer_allow_unverified_issuer: bool = kafkas(
+        Boolean(), False, "If no issuer is expected, accept the tokens of all issuers that share the keys."
     )
     sasl_oauthbearer_sub_claim_name: str = kafkas(
         AnyText(ConfigType.STRING), "sub", "The claim of a token that has the user's name."

@@ -13,10 +13,12 @@ from walrusmq.broker.settings import listeners as listening
 from walrusmq.broker.settings.logins import LoginSettings
 from walrusmq.broker.settings.protection import (
     Protection,
+    ignored_check,
     is_blank_guard,
+    names_tls_listener_for_nodes,
     protection_of,
-    refuse_ignored_checks,
-    refuse_open_default,
+    refuse_false_protection,
+    uses_tls,
 )
 from walrusmq.broker.settings.scopes import Scope
 from walrusmq.broker.settings.share_settings import ShareSettings
@@ -157,6 +159,14 @@ class Settings(
         ``given`` maps dotted names to values: text as in a flag, numbers, booleans, paths or lists of these.
         ``file`` wins over ``WALRUS_CONFIG`` in ``environ``. Raises :class:`SettingError`.
         """
+        settings = cls._merge(given, environ, file)
+        refuse_false_protection(settings, settings.protection)
+        return settings
+
+    @classmethod
+    def _merge(
+        cls, given: Mapping[str, object] | None, environ: Mapping[str, str] | None, file: str | None
+    ) -> Settings:
         environ = environ or {}
         settings = cls(file=settings_file_path(os.fspath(file or environ.get(CONFIG_VARIABLE, ""))))
         properties = settings.file if (settings.file or "").lower().endswith(".properties") else None
@@ -207,6 +217,16 @@ class Settings(
         """Whether clients log in on any port."""
         return self.protection.has_logins
 
+    @property
+    def has_node_tls(self) -> bool:
+        """Whether ``internal.listen`` uses TLS."""
+        is_implied = self.protection.implies_tls or names_tls_listener_for_nodes(self)
+        return uses_tls(self.security_inter_broker_protocol, self.internal_listen, is_implied=is_implied)
+
+    def uses_https(self, address: Address) -> bool:
+        """Whether the overview page or the schema registry uses TLS, if it listens on this address."""
+        return uses_tls(self.http_security_protocol, address, is_implied=self.protection.implies_tls)
+
     def source(self, name: str) -> Source:
         """Where the value of the setting with this dotted name came from."""
         if name in self.for_this_node:
@@ -255,6 +275,8 @@ class Settings(
 
     def can_change(self, name: str, text: str | None = None) -> bool:
         """Whether clients may change this setting at run time (to ``text``, if that is given). Raises KeyError."""
+        if text is not None and ignored_check(self, self.protection, name, text):
+            return False
         if name not in listening.READ_AT_START:
             return find_setting(name).is_changeable
         asks_for_certificates = name == "ssl.client.auth" and text is not None and text.strip() != "none"
@@ -412,13 +434,11 @@ class Settings(
         return self.is_given(name) and self.origin(name) != IMAGE_ORIGIN
 
     def _settle_protection(self) -> None:
-        """Compute and check `protection`, now that all sources are merged. Raises SettingError."""
+        """Compute `protection`, now that all sources are merged. Raises SettingError."""
         for name, (source, text) in self._blanks.items():
             if source is not Source.KAFKAS_VARIABLE and not self.is_chosen(KAFKAS_NAMES.get(name, name)):
                 self._set(name, text, source, origin_in_words(name, source, self.file))
-        refuse_open_default(self, self._blanks, is_default=not self.is_chosen("listen"))
         self._protection = protection_of(self)
-        refuse_ignored_checks(self, self._protection)
 
     def _set_all(self, items: Iterable[tuple[str, str]], source: Source) -> None:
         # Kafka's names first: where both are given, log.retention.ms wins over log.retention.hours, as in Kafka
@@ -488,6 +508,11 @@ class Settings(
                     f"{name} is {self.text(name)} ({self.origin(name)}) and fsync is batch ({self.origin('fsync')}): "
                     f"batch syncs before each acknowledgement anyway, so set only one of the two"
                 )
+
+
+def load_for_tool(given: Mapping[str, object], environ: Mapping[str, str], file: str | None = None) -> Settings:
+    """Like `Settings.load`, for a command that opens no port. It may see a node's variables without its listeners."""
+    return Settings._merge(given, environ, file)
 
 
 def _listener_setting(listener: str, name: str) -> str:

@@ -34,8 +34,7 @@ _ACCEPTED: dict[ValueType, str] = {
     Boolean(): """
     controlled.shutdown.enable=true controller.quorum.auto.join.enable=false
     follower.fetch.last.tiered.offset.enable*=false
-    log.preallocate*=false sasl.oauthbearer.allow.unverified.audience=false
-    sasl.oauthbearer.allow.unverified.issuer=false sasl.oauthbearer.assertion.claim.jti.include=false
+    log.preallocate*=false sasl.oauthbearer.assertion.claim.jti.include=false
     ssl.allow.dn.changes=false ssl.allow.san.changes=false transaction.partition.verification.enable*=true
     transaction.two.phase.commit.enable=false
     """,

@@ -13,6 +13,7 @@ from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.network.sockets import KEEPALIVE_PROBES, keep_alive
 from walrusmq.runtime.system import system
+from walrusmq.runtime.tls import channel_binding
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -36,6 +37,11 @@ class FramedConnection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._frames: Iterator[memoryview] | None = None
         self._is_write_paused = False
+
+    @property
+    def is_plaintext(self) -> bool:
+        """Whether the connection is established without TLS."""
+        return self._transport is not None and not channel_binding(self._transport)
 
     def frame_received(self, frame: memoryview) -> None:
         """Handle a frame. It is only valid until this returns. Raises MalformedMessage."""

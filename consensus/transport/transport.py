@@ -101,7 +101,7 @@ class Transport:
             credentials=credentials,
         )
         self._tls = None if credentials is None else TlsDialer(credentials)
-        self._allows_plaintext = credentials is not None and credentials.options.allows_plaintext
+        self._credentials = credentials
 
         self._links: dict[int, dict[Purpose, Link]] = {}
         self._linked: tuple[Purpose, ...] = LINKED
@@ -198,6 +198,12 @@ class Transport:
                 and not greeted.exception()
                 and not greeted.result().is_proven
             ):
+                connection.abort()
+
+    def drop_plaintext(self) -> None:
+        """Close the connections without TLS. Real members reconnect with it."""
+        for connection in [*self._acceptor.connections, *self._dialed]:
+            if connection.is_plaintext:
                 connection.abort()
 
     def link_streams(self) -> None:
@@ -380,7 +386,7 @@ class Transport:
                 await self._tls.connect(connection, *address, connect_s)
                 return
             except HandshakeAbandoned:
-                if not self._allows_plaintext:
+                if self._credentials is not None and not self._credentials.allows_plaintext:
                     raise
 
         addresses = await resolve(address.host)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 
-from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.files import CLOSED_MODE, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED, read_whole, write_whole
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
 from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict, judge
@@ -57,7 +57,7 @@ class FolderStamps:
         files = self._files
         folder = self._folder
         for path in (self._metadata, self._topics):
-            files.mkdir(path)
+            files.mkdir(path, CLOSED_MODE)
         files.sync_folder(folder)
 
         lacks_topics = not files.listdir(self._topics)

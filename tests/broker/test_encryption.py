@@ -238,7 +238,11 @@ async def health_check_of_image(node):
 async def test_a_node_without_the_right_certificate_cant_join_and_is_told_why(tmp_path, made, caplog, mistake, cause):
     given = {
         "other CA": make_certificates(tmp_path / "other").settings(),
-        "plaintext": {"security_inter_broker_protocol": "PLAINTEXT"},
+        "plaintext": {
+            "security_inter_broker_protocol": "PLAINTEXT",
+            "listeners": "PLAINTEXT://127.0.0.1:0",
+            "listen": None,
+        },
     }[mistake]
 
     async def join(address):

@@ -89,6 +89,7 @@ def test_no_command_page_response_or_log_shows_a_secret(tmp_path, monkeypatch, c
     given = {"listen": bootstrap, "listeners": f"SASL_PLAINTEXT://{bootstrap}", "log.level": "debug"}
     given |= {"authorizer": "standard", "super.users": "User:admin", "offsets.topic.num.partitions": 1}
     variables = ACCEPTED | {"WALRUS_FIRST_USER": "admin", "WALRUS_USER": "admin", "WALRUS_PASSWORD": MARK}
+    variables["WALRUS_LISTENERS"] = given.pop("listeners")
     variables["SCHEMA_REGISTRY_URL"] = f"http://admin:{MARK}@{free_address()}"
     (tmp_path / "t-value.avsc").write_text('"string"')
     for name, value in (variables | {"WALRUS_BOOTSTRAP": bootstrap}).items():
@@ -111,6 +112,8 @@ def test_no_command_page_response_or_log_shows_a_secret(tmp_path, monkeypatch, c
         outputs["ready file"] = (tmp_path / "ready.json").read_text()
     finally:
         node.stop()
+    for name in ("WALRUS_FIRST_USER", "WALRUS_FIRST_PASSWORD", "WALRUS_LISTENERS"):  # dev has no logins
+        monkeypatch.delenv(name)
     dev_ready = tmp_path / "dev.json"
     words = ["dev", "--nodes", "1", "--port", str(free_port()), "--ready-file", str(dev_ready)]
     with subprocess.Popen([*installed_command(), *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as dev:

@@ -9,7 +9,7 @@ from support.nodes.doctor import complaints, shown_by_both
 from support.nodes.embedded import running_node
 from support.processes.pages import ROOT
 
-from walrusmq.broker.monitoring.own_findings import SAMPLE_SECRETS
+from walrusmq.broker.settings.protection import SAMPLE_SECRETS
 
 SETTING = re.compile(r"""(?:cluster\.secret = "|WALRUS_CLUSTER_SECRET(?:=|: (?:\$\{\w+:-)?))(\w[^"}\n]{15,})""")
 

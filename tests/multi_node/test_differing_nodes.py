@@ -8,6 +8,7 @@ import subprocess
 import sys
 
 import pytest
+from support.processes.broker_process import free_address
 from support.processes.patient_nodes import patient_cluster
 from support.waiting import PATIENCE_S, eventually
 
@@ -28,6 +29,8 @@ def nodes(tmp_path):
             {
                 "log.retention.ms": "1h",
                 "num.partitions": 3,
+                "listen": None,
+                "listeners": f"PLAINTEXT://{free_address()}",
                 "sasl.oauthbearer.jwks.endpoint.url": f"https://a:{SECRET}@localhost",
             }
         )

@@ -15,9 +15,11 @@ from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.value_types import HiddenText
 from walrusmq.client import Admin
 from walrusmq.client.configs import alter_request
-from walrusmq.protocol.errors import DuplicateResource, RequestTimedOut
+from walrusmq.protocol.errors import DuplicateResource, RequestTimedOut, SaslAuthenticationFailed
 
 NO_FIRST_USER = {"first_user": None, "first_password": None}
+TOKENS = {"sasl_enabled_mechanisms": "OAUTHBEARER", "sasl_oauthbearer_jwks_endpoint_url": "file"}
+ISSUER = {"sasl_oauthbearer_expected_issuer": "tests"}
 
 
 def test_each_setting_becomes_its_rule(tmp_path):
@@ -54,7 +56,7 @@ def test_a_node_without_keys_offers_no_tokens_and_never_nothing(tmp_path, change
 
 
 async def test_a_node_without_logins_ignores_their_mechanisms(tmp_path):
-    async with running_node(tmp_path, fsync="never", sasl_enabled_mechanisms="GSSAPI") as node:
+    async with running_node(tmp_path, listeners="PLAINTEXT://127.0.0.1:0", sasl_enabled_mechanisms="GSSAPI") as node:
         assert node.services.logins is None
 
 
@@ -74,7 +76,9 @@ async def test_tokens_can_be_switched_off_and_on_again_at_run_time(tmp_path):
         ({"first_password": "\n"}, "first.password is empty"),
         ({"first_password_file": "file"}, "exactly one of"),
         ({"sasl_enabled_mechanisms": "PLAIN,GSSAPI"}, "must be a list of"),
-        ({"sasl_enabled_mechanisms": "OAUTHBEARER", "sasl_oauthbearer_jwks_endpoint_url": "file"}, "oauth"),
+        (TOKENS, r"set sasl.oauthbearer.expected.issuer: .* set sasl.oauthbearer.allow.unverified.issuer=true"),
+        (TOKENS | ISSUER, r"expected.audience: .* set sasl.oauthbearer.allow.unverified.audience=true"),
+        (TOKENS | ISSUER | {"sasl_oauthbearer_expected_audience": "shop"}, "oauth"),
     ],
 )
 async def test_a_start_is_refused_before_it_touches_the_folder(tmp_path, monkeypatch, given, complaint):
@@ -82,6 +86,17 @@ async def test_a_start_is_refused_before_it_touches_the_folder(tmp_path, monkeyp
     with pytest.raises(SettingError, match=f"{complaint}(?!bearer)"):
         await Node(login_settings(tmp_path / "data", **given)).start()
     assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize(("waived", "claim", "other"), [("issuer", "iss", "aud"), ("audience", "aud", "iss")])
+async def test_a_token_may_name_any_issuer_or_audience_if_a_setting_says_so(tmp_path, waived, claim, other):
+    issuer = Issuer(tmp_path)
+    given = {f"sasl_oauthbearer_expected_{waived}": None, f"sasl_oauthbearer_allow_unverified_{waived}": True}
+    async with node_with_logins(tmp_path / "data", **issuer.settings() | given) as node:
+        for value in ("elsewhere", None):
+            assert await node.services.logins.check_token(issuer.token(**{claim: value}), "here") == "User:ada"
+        with pytest.raises(SaslAuthenticationFailed):
+            await node.services.logins.check_token(issuer.token(**{other: "elsewhere"}), "here")
 
 
 class Proposals(list):
@@ -122,12 +137,10 @@ async def test_a_node_with_tokens_or_listed_users_does_not_say_that_nobody_can_l
 
 def test_a_node_with_rules_or_an_open_default_does_not_say_that_nobody_may_do_anything(tmp_path, caplog):
     image = ClusterImage()
-    logins.report_unused_settings(
-        login_settings(tmp_path, authorizer="standard", allow_everyone_if_no_acl_found=True), image
-    )
+    logins.report_lockout(login_settings(tmp_path, authorizer="standard", allow_everyone_if_no_acl_found=True), image)
 
     image.acls.add(Acl.allow("a", "read", topic="t"))
-    logins.report_unused_settings(login_settings(tmp_path, authorizer="standard"), image)
+    logins.report_lockout(login_settings(tmp_path, authorizer="standard"), image)
     assert caplog.messages == []
 
 

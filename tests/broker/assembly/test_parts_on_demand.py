@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from support.nodes.bench import untimed
 
-from walrusmq.broker.assembly import client_ports, cluster_settings, logins
+from walrusmq.broker.assembly import client_ports, cluster_settings
 from walrusmq.broker.assembly.client_ports import ClientPorts
 from walrusmq.broker.assembly.cluster_settings import SettingsLog
 from walrusmq.broker.assembly.coordinators import Coordinators
@@ -302,33 +302,3 @@ async def test_a_difference_is_logged_once_each_time_that_it_arises(bench, monke
         logged.append(untimed(bench.diary()))
 
     assert logged == [["WARNING a: mend it", "WARNING b: mend it"], [], [], ["WARNING a: mend it"]]
-
-
-FIRST_USER = "first.user is set, but no port asks for a login: add SASL_SSL://host:port to listeners"
-IGNORED = "the cluster has ACLs, but this node ignores them: set authorizer=standard on all nodes"
-
-
-@pytest.mark.parametrize(
-    ("settings", "has_rules", "at_start", "later"),
-    [
-        ({}, False, [], [IGNORED]),
-        ({"first_user": "a", "first_password": "secret"}, True, [FIRST_USER, IGNORED], []),
-        ({"super_users": "User:a"}, False, ["super.users is set, but everybody may do everything: set"], [IGNORED]),
-        ({"authorizer": "standard"}, False, ["there is no ACL yet, so nobody may do anything: set super.users"], []),
-        ({"authorizer": "standard", "super_users": "User:a"}, False, [], []),
-    ],
-)
-async def test_security_settings_without_an_effect_get_one_warning(bench, settings, has_rules, at_start, later):
-    bench.build(**settings)
-    image = SimpleNamespace(acls=SimpleNamespace(rules=has_rules), subscribe=bench.image.subscribe)
-
-    logins.report_unused_settings(bench.parts.settings, image)
-    bench.register(2)
-    assert [line.removesuffix(" authorizer=standard") for line in bench.diary()] == [
-        f"0 WARNING {why}" for why in at_start
-    ]
-
-    image.acls.rules = True
-    bench.register(2)
-    bench.register(3)
-    assert bench.diary() == [f"0 WARNING {why}" for why in later]

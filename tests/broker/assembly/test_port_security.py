@@ -13,6 +13,7 @@ BOTH = {"listeners": f"SASL_SSL://{ANYWHERE}", "listener.name.sasl_ssl.ssl.clien
 ACLS = {"authorizer": "standard"}
 HTTPS = {"http.security.protocol": "SSL"}
 OPEN_HTTP = {HTTP: "0.0.0.0:8"}
+PLAIN_HTTP = {"http.security.protocol": "PLAINTEXT"}
 OPEN_INTERNAL = {INTERNAL: "0.0.0.0:7"}
 NODES_TLS = {"security.inter.broker.protocol": "SSL"}
 ANONYMOUS = "anybody who reaches it, with the rights of User:ANONYMOUS"
@@ -22,7 +23,9 @@ NONE, MACHINE, TRAFFIC, NETWORK = Exposure.NONE, Exposure.MACHINE, Exposure.TRAF
 
 def ports(given, *, needs_secret=True):
     bound = {REGISTRY: ("0.0.0.0", 6), HTTP: ("127.0.0.1", 1234)}
-    return describe_ports(Settings.load(given, environ={}), bound, needs_secret=needs_secret)
+    settings = Settings.load(given, environ={})
+    needs_node_tls = settings.has_node_tls and not settings.allow_plaintext_nodes
+    return describe_ports(settings, bound, needs_secret=needs_secret, needs_node_tls=needs_node_tls)
 
 
 @pytest.mark.parametrize(
@@ -42,14 +45,14 @@ def ports(given, *, needs_secret=True):
             CERTIFICATES | OPEN_HTTP | HTTPS, HTTP,
             "anybody who reaches it, to the node's own metrics; to all else whoever has a certificate", NETWORK, True,
         ),
-        (CERTIFICATES | OPEN_HTTP | BOTH, HTTP, NOBODY, NONE, False),
+        (CERTIFICATES | OPEN_HTTP | BOTH | PLAIN_HTTP, HTTP, NOBODY, NONE, False),
         (CERTIFICATES | OPEN_HTTP | BOTH | HTTPS, HTTP, "whoever has a certificate and a login", NONE, False),
         (LOGINS, HTTP, "whoever has a login", NONE, False),
         (LOGINS | {"gateway.listen": "127.0.0.1:5"}, "gateway.listen", "whoever has a login", NONE, False),
         (ACLS, REGISTRY, ANONYMOUS, NETWORK, False),
         (LOGINS, REGISTRY, "whoever has a login, without TLS", TRAFFIC, True),
         (LOGINS | HTTPS, REGISTRY, "whoever has a login", NONE, False),
-        (CERTIFICATES, REGISTRY, NOBODY, NONE, False),
+        (CERTIFICATES | PLAIN_HTTP, REGISTRY, NOBODY, NONE, False),
         (CERTIFICATES | HTTPS, REGISTRY, "whoever has a certificate", NONE, False),
     ],
 )  # fmt: skip

@@ -18,7 +18,7 @@ from support.wire.reading import only_partition, read_all
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
-from walrusmq.runtime.disk.files import Buffer, OsFiles
+from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, OsFiles
 from walrusmq.segments.leader import slow_writes
 from walrusmq.segments.leader.partition import SLOW_WRITE_S
 
@@ -102,9 +102,9 @@ class WatchedFiles(OsFiles):
             self._note("open")
         return super().open(path, create=create)
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         self._note("mkdir")
-        super().mkdir(path)
+        super().mkdir(path, mode)
 
     def unlink(self, path: str, /) -> None:  # type: ignore[override]
         self._note("unlink")

@@ -71,10 +71,10 @@ async def test_a_removed_ca_is_no_longer_trusted_even_while_the_nodes_own_files_
     given, alice, nobody = certified
     async with node_with_logins(tmp_path / "data", http_security_protocol="SSL", **given) as node:
         assert (await over_tls(node, "/", alice))[0] == 200
-        before = node.encryption.http.loaded
+        before = node.encryption.for_http(node.settings.http_listen).loaded
         (tmp_path / "nodes" / "node.pem").write_text("half written")
         (tmp_path / "clients" / "ca.pem").write_bytes((tmp_path / "nodes" / "ca.pem").read_bytes())
-        await until(lambda: node.encryption.http.loaded is not before)
+        await until(lambda: node.encryption.for_http(node.settings.http_listen).loaded is not before)
         assert node.encryption.has_bad_files
         assert (await over_tls(node, "/healthz", nobody))[0] == 200
         with pytest.raises((OSError, IndexError)):
@@ -144,15 +144,16 @@ async def outcome(guard, authorization="", path="/", **fields):
 BASIC = AS_ADA.removeprefix("Authorization: ").strip()
 
 
-async def test_a_password_crosses_the_network_only_with_tls_or_where_plain_is_enabled(tmp_path):
+async def test_a_password_crosses_the_network_only_with_tls_or_where_clear_text_was_asked_for(tmp_path):
     issuer = Issuer(tmp_path)
     async with node_with_logins(tmp_path / "data", **issuer.settings()) as node:
         logins = node.services.logins
         for mechanisms, protocol, expected in [
-            (("PLAIN",), "PLAINTEXT", ["User:ada", (401, ["Basic"])]),
+            (("PLAIN",), None, ["User:ada", (401, ["Basic"])]),
             (("SCRAM-SHA-512",), "SSL", ["User:ada", (401, ["Basic"])]),
-            (("SCRAM-SHA-512",), "PLAINTEXT", [(403, []), (403, [])]),
-            (("SCRAM-SHA-512", "OAUTHBEARER"), "PLAINTEXT", [(401, ["Bearer"]), "User:bob"]),
+            (("SCRAM-SHA-512",), None, [(403, []), (403, [])]),
+            (("SCRAM-SHA-512",), "PLAINTEXT", ["User:ada", (401, ["Basic"])]),
+            (("SCRAM-SHA-512", "OAUTHBEARER"), None, [(401, ["Bearer"]), "User:bob"]),
             (("OAUTHBEARER",), "SSL", [(401, ["Bearer"]), "User:bob"]),
         ]:
             logins.rules = replace(logins.rules, mechanisms=mechanisms)

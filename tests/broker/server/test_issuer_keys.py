@@ -118,7 +118,7 @@ def test_the_keys_of_a_set_are_limited(issuer, monkeypatch):
         ({}, {"sub": " "}, "isn't a name"),
         ({"expected_audience": "other, shop"}, {}, "ada"),
         ({"expected_audience": ""}, {"aud": None}, "ada"),
-        ({"expected_audience": ""}, {}, "audience"),
+        ({"expected_audience": "other"}, {}, "audience"),
         ({"expected_issuer": ""}, {"iss": "anybody"}, "ada"),
         ({"clock_skew_seconds": 10**9}, {"nbf": time.time() + 10**8}, "ada"),
         ({"clock_skew_seconds": -(10**9)}, {"nbf": time.time()}, "ada"),

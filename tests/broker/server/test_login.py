@@ -458,6 +458,8 @@ async def test_settings_with_which_nobody_could_log_in_are_refused(tmp_path, giv
 def test_a_node_names_a_port_that_is_open_to_other_machines_or_beside_a_login(tmp_path, caplog, listeners, named):
     from walrusmq.broker.assembly.port_security import describe_ports, report_open_ports
 
-    report_open_ports(describe_ports(login_settings(tmp_path, listeners=listeners), {}, needs_secret=True))
+    report_open_ports(
+        describe_ports(login_settings(tmp_path, listeners=listeners), {}, needs_secret=True, needs_node_tls=False)
+    )
     said = [record.message.partition(": see")[0] for record in caplog.records]
     assert said == ([f"anybody who reaches {named} gets in without a login"] if named else [])

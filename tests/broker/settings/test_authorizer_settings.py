@@ -7,8 +7,6 @@ from logging import INFO
 import pytest
 from support.nodes.embedded import running_node
 
-from walrusmq import Acl
-from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 
@@ -34,23 +32,13 @@ def test_a_first_user_that_could_not_log_in_is_refused(name: str) -> None:
 @pytest.mark.parametrize(
     ("given", "warning"),
     [
-        ({"first_user": "ada", "first_password": "secret"}, "no port asks for a login"),
-        ({"super_users": "User:ada"}, "everybody may do everything"),
+        ({"authorizer": "none", "super_users": "User:ada"}, None),
         ({"authorizer": "standard"}, "nobody may do anything"),
         ({"authorizer": "standard", "super_users": "User:ada"}, None),
         ({}, None),
     ],
 )
-async def test_a_node_with_half_of_the_settings_says_so(tmp_path, caplog, given, warning) -> None:
+async def test_a_node_whose_acls_lock_everybody_out_says_so(tmp_path, caplog, given, warning) -> None:
     async with running_node(tmp_path, fsync="never", **given):
         lines = [each.message for each in caplog.records if each.name == "walrusmq.logins" and each.levelno > INFO]
     assert [warning in line for line in lines] == ([True] if warning else [])
-
-
-async def test_a_node_that_ignores_the_acls_of_its_cluster_says_so_once(tmp_path, caplog) -> None:
-    async with running_node(tmp_path, fsync="never") as node:
-        for name in "ab":
-            await add_acls(node.proposer, [Acl.deny(name, "read", topic="t")])
-            assert caplog.text.count("this node ignores them") == 1
-    async with running_node(tmp_path, fsync="never"):
-        assert caplog.text.count("this node ignores them") == 2

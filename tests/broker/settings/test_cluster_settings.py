@@ -65,15 +65,14 @@ async def test_a_restart_deletes_more_only_if_it_says_so(tmp_path, caplog):
     assert "ledger-0: retention deleted offsets 0 to 1, because log.retention.ms is 604800000 (flag" in caplog.text
 
 
-async def test_a_restart_without_its_settings_names_the_lost_logins_and_limits_once(tmp_path, caplog):
-    given = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "log_retention_ms": "forever", "log_retention_bytes": 5000}
+async def test_a_restart_without_its_settings_names_the_lost_limits_once(tmp_path, caplog):
+    given = {"log_retention_ms": "forever", "log_retention_bytes": 5000}
     found = []
     for settings in (given, {}, given, {}, {}):
         async with running_node(tmp_path, **settings) as node:
             found.append([finding.what for finding in differences.of_node(1, node.image, node.settings)])
 
     lost = [
-        "node 1 has lost protections in its last restart: listeners with logins",
         "node 1 has lost log.retention.bytes=5000 in its last restart, while log.retention.ms=-1 stays",
     ]
     assert found == [[], lost, [], lost, []]

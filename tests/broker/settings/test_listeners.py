@@ -11,7 +11,7 @@ MAP = "listener.security.protocol.map"
 
 
 def opened(given, environ=None):
-    listeners = Settings.load(FILES | given, environ).client_listeners
+    listeners = Settings.load(given, environ).client_listeners
     return [" ".join(str(part) for part in each if part is not None) for each in listeners]
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.nodes.logins import unprotected_beside
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.sources import SettingError, Source, UnknownSetting
@@ -41,6 +42,8 @@ OTHER_TEXTS = {
     "advertised.loopback.adapt": "false",
     "previous.cluster.secret": "the secret of last year",
     "allow.plaintext.nodes": "true",
+    "sasl.oauthbearer.allow.unverified.audience": "true",
+    "sasl.oauthbearer.allow.unverified.issuer": "true",
     "lease.ms": "5000",
     "remote.storage.url": "s3://records/cluster",
     "remote.storage.endpoint": "http://127.0.0.1:8333",
@@ -92,10 +95,11 @@ def test_each_setting_is_taken_from_its_flag_its_variable_and_its_file_key(name:
     text = other_text(name)
     file = tmp_path / "walrus.toml"
     file.write_text(f'{name} = "{text}"\n')
+    beside = unprotected_beside(name)
     ways = {
-        Source.FLAG: Settings.load({name: text}),
-        Source.ENVIRONMENT: Settings.load({}, {SETTINGS[name].variable: text}),
-        Source.FILE: Settings.load({}, {}, str(file)),
+        Source.FLAG: Settings.load(beside | {name: text}),
+        Source.ENVIRONMENT: Settings.load(beside, {SETTINGS[name].variable: text}),
+        Source.FILE: Settings.load(beside, {}, str(file)),
     }
     for source, settings in ways.items():
         assert settings.text(name) == (HIDDEN if SETTINGS[name].is_secret else text)

@@ -2,12 +2,14 @@
 
 import json
 import random
+import re
 from collections import Counter
 
 import pytest
 from support.seeds import seeds
 
 from walrusmq.broker.settings import SettingError, Settings, listeners
+from walrusmq.broker.settings.protection import SAMPLE_SECRETS
 from walrusmq.kafka_images.settings import image
 from walrusmq.runtime.network.address import is_loopback
 
@@ -16,6 +18,7 @@ AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 #: Settings that only we have, so Kafka's variables can't carry them.
 OURS = ("listen", "http.listen", "gateway.listen")
 IN_IMAGE = {"WALRUS_IN_IMAGE": "true"}
+OPEN = {"listeners": "PLAINTEXT://:9092"}
 
 
 @pytest.fixture(autouse=True)
@@ -89,8 +92,6 @@ def made_up(chance):
             given[home][name] = value.replace("SASL", misspelt(chance, "SASL"))
         elif harm in ("empty", "missing") and name == "listeners" and has_other_sign:
             given[home].update({name: ""} if harm == "empty" else {})
-            # On loopback, the default port is closed to other machines, and the node warns.
-            wishes[0] = (None, lambda settings: not is_in_image and on_loopback(settings))
         else:
             given[home][name] = value
     return given, is_in_image, [check for _, check in wishes]
@@ -151,6 +152,77 @@ def test_logins_required_certificates_and_acls_each_protect_a_node(given, is_on,
     assert (protection.is_on, protection.certificates_for_http) == (is_on, for_http)
 
 
+@pytest.mark.parametrize("place", [({}, {}), ({"listen": "0.0.0.0:9092"}, {}), ({}, IN_IMAGE)])
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"first.user": "ada"},
+        {"sasl.enabled.mechanisms": "SCRAM-SHA-512"},
+        {"sasl.oauthbearer.jwks.endpoint.url": "keys.json"},
+        {MAP: "CLIENT:SASL_SSL"},
+        {"ssl.certificate.location": "node.pem"},
+        {"ssl.client.auth": "required"},
+        {"super.users": "User:ada"},
+        {"allow.everyone.if.no.acl.found": "false"},
+    ],
+)
+def test_a_setting_that_would_protect_nothing_is_refused_and_both_ways_on_work(given, place):
+    flags, environ = place
+    with pytest.raises(SettingError, match=re.escape(*given)) as refusal:
+        Settings.load(given | flags, environ)
+
+    ways = [
+        Settings.load(given | flags | dict([way]), environ)
+        for way in re.findall(r"set (\S+)=(\S*[^\s.])", str(refusal.value))
+    ]
+    assert [way.protection.is_on or way.protection.implies_tls for way in ways] == [True, False]
+
+
+def test_the_images_own_port_is_no_way_around_a_gateway_with_logins():
+    given = {"first.user": "ada", "gateway.listen": ":9095", "gateway.security.protocol": "SASL_PLAINTEXT"}
+    assert Settings.load(given).has_logins
+    with pytest.raises(SettingError, match=r"first\.user"):
+        Settings.load(given, IN_IMAGE)
+
+
+def test_certificates_that_no_listener_would_ask_for_are_refused():
+    given = {"listeners": "SASL_SSL://:9092", "ssl.client.auth": "required"}
+    own = "listener.name.sasl_ssl.ssl.client.auth"
+    with pytest.raises(SettingError, match=f"set {own} to required. If passwords are enough, set that to none"):
+        Settings.load(given)
+
+    ports = [Settings.load(given | {own: value}).protection.ports[0] for value in ("required", "none")]
+    assert [port.needs_certificate for port in ports] == [True, False]
+
+
+@pytest.mark.parametrize("sample", SAMPLE_SECRETS)
+@pytest.mark.parametrize("given", [{"authorizer": "standard"}, {"listeners": "SASL_PLAINTEXT://:9092"}])
+def test_a_protected_node_takes_a_sample_secret_only_as_its_previous_one(given, sample):
+    assert not Settings.load({"cluster.secret": sample}).protection.is_on
+    assert Settings.load(given | {"cluster.secret": "a secret of our own", "previous.cluster.secret": sample})
+    with pytest.raises(SettingError, match=r"openssl rand.*previous\.cluster\.secret"):
+        Settings.load(given, {"WALRUS_CLUSTER_SECRET": f'"{sample}"'})
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384"), ("principal.builder.class", "com.example.Names")],
+)
+def test_a_limit_that_tls_would_ignore_is_refused_at_the_start_and_at_run_time(name, text):
+    with_tls = {"listeners": "SSL://:9092"}
+    with pytest.raises(SettingError, match=f"{name}.*remove it"):
+        Settings.load(with_tls | {name: text})
+
+    assert Settings.load({name: text}).can_change(name, text)
+    assert not Settings.load(with_tls).can_change(name, text)
+
+
+@pytest.mark.parametrize(("name", "has_tls"), [("IN", True), ("OUT", False)])
+def test_nodes_use_tls_if_kafkas_listener_for_them_does(name, has_tls):
+    given = {"listeners": "IN://:1,OUT://:2", MAP: "IN:SSL,OUT:PLAINTEXT", "internal.listen": "0.0.0.0:3"}
+    assert Settings.load(given | {"inter.broker.listener.name": name}).has_node_tls == has_tls
+
+
 def test_the_gateway_is_open_beside_a_protected_listener_only_on_purpose():
     given = {"listeners": "PLAINTEXT://127.0.0.1:1,SASL_SSL://:2", "gateway.listen": "0.0.0.0:3"}
     assert Settings.load(given).protection.ports[-1].needs_login
@@ -173,7 +245,7 @@ def test_the_image_advertises_the_port_that_is_open():
     ],
 )
 def test_java_code_that_checks_clients_is_refused_where_it_would_matter(given):
-    assert not Settings.load(given).protection.is_on
+    assert not Settings.load(given | OPEN).protection.is_on
     with pytest.raises(SettingError, match="Java class that checks clients"):
         Settings.load(given | {"listeners": "SASL_SSL://:9092"})
 

@@ -5,6 +5,7 @@ import os
 import time
 
 import pytest
+from support.nodes.logins import unprotected_beside
 
 from walrusmq.broker.settings import SETTINGS, SettingError, Settings
 from walrusmq.broker.settings.sources import KAFKAS_NAMES
@@ -43,12 +44,13 @@ def forms(setting):
 
 
 def each_way(name, text, folder):
-    yield Settings.load({name: text})
+    beside = unprotected_beside(name)
+    yield Settings.load(beside | {name: text})
     for saved in (text, f"{text}\r", f'"{text}"\r', f" '{text}' "):
-        yield Settings.load({}, {variable(name): saved})
+        yield Settings.load(beside, {variable(name): saved})
     for line in (f'{name} = "{text}"', f"{name}={text}  # it's a comment"):
         (folder / "walrus.toml").write_text(line)
-        yield Settings.load(file=str(folder / "walrus.toml"))
+        yield Settings.load(beside, file=str(folder / "walrus.toml"))
 
 
 @pytest.mark.slow

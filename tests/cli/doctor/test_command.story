@@ -153,7 +153,7 @@ $ doctor
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 = exit 1
 >>> file("ada", 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ada\nsasl.password=oysters')
-$ kafka-configs --bootstrap-server 127.0.0.1:19091 --command-config ada --alter --user ada --delete-config SCRAM-SHA-256
+$ kafka-configs --bootstrap-server 127.0.0.1:19091 --command-config ada --alter --user ada --add-config SCRAM-SHA-512=[password=oysters]
 | Completed updating config for user ada.
 $ doctor --user ada
 | problem  127.0.0.1:19091: Authentication failed: Invalid username or password; check the name, the password and --mechanism

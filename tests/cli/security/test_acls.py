@@ -137,7 +137,7 @@ async def test_the_doctor_finds_a_node_without_an_authorizer(tmp_path) -> None:
         join = f"127.0.0.1:{one.internal_address[1]}"
         async with running_node(tmp_path / "two", join=join, authorizer="standard", **secret):
             pass  # only a returning member may lack it
-        async with running_node(tmp_path / "two", join=join, **secret):
+        async with running_node(tmp_path / "two", join=join, authorizer="none", **secret):
             done = await asyncio.to_thread(subprocess.run, doctor, capture_output=True, text=True)
     assert "problem  some nodes enforce ACLs, and these let every user do everything: 2" in done.stdout
     assert done.returncode == 1

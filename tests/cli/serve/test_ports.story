@@ -88,7 +88,7 @@
 | ('SSL', 'requested', '/b', None)
 >>> gateway("listen=1 listeners=SSL://:2 ssl.key.location=/k listener.name.gateway.ssl.certificate.location=/c")
 | ('SSL', 'none', None, None)
->>> gateway("listeners=PLAINTEXT://:1,SASL_SSL://:2 ssl.client.auth=required ssl.key.location=/k")
+>>> gateway("listeners=PLAINTEXT://:1,SASL_SSL://:2 ssl.client.auth=requested ssl.key.location=/k")
 | ('SASL_SSL', 'none', None, '/k')
 
 ## Signs of protection are refused if the only port is the open default
@@ -99,26 +99,26 @@
 ...         try: outcome = load(f"{flags} {more}", **variables) and "starts"
 ...         except Exception as error: outcome = str(error)
 ...         print(f"{flags} {more} {' '.join(variables)}: {outcome}")
-| ssl.client.auth=required  : starts
-| ssl.client.auth=required  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: ssl.client.auth (flag --ssl-client-auth) asks for TLS or logins, but no listener has them: set listeners, which is empty. For a port that is open to all, set listen
-| ssl.client.auth=required listen=1 WALRUS_IN_IMAGE: starts
+| ssl.client.auth=required  : ssl.client.auth (flag --ssl-client-auth) asks for TLS or logins, but no listener has them: set listeners=SSL://127.0.0.1:9092. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:9092
+| ssl.client.auth=required  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: ssl.client.auth (flag --ssl-client-auth) asks for TLS or logins, but no listener has them: set listeners=SSL://127.0.0.1:9092. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:9092
+| ssl.client.auth=required listen=1 WALRUS_IN_IMAGE: ssl.client.auth (flag --ssl-client-auth) asks for TLS or logins, but no listener has them: set listeners=SSL://127.0.0.1:1. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:1
 | ssl.client.auth=required listeners=PLAINTEXT://:1 WALRUS_IN_IMAGE: starts
-| ssl.client.auth=required  WALRUS_IN_IMAGE: ssl.client.auth (flag --ssl-client-auth) asks for TLS or logins, but no listener has them: set listeners. For a port that is open to all, set listen
-| listener.security.protocol.map=SSL:SSL  : starts
-| listener.security.protocol.map=SSL:SSL  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: listener.security.protocol.map (flag --listener-security-protocol-map) asks for TLS or logins, but no listener has them: set listeners, which is empty. For a port that is open to all, set listen
-| listener.security.protocol.map=SSL:SSL listen=1 WALRUS_IN_IMAGE: starts
+| ssl.client.auth=required  WALRUS_IN_IMAGE: ssl.client.auth (flag --ssl-client-auth) asks for TLS or logins, but no listener has them: set listeners=SSL://0.0.0.0:9092. For a port that is open to all, set listeners=PLAINTEXT://0.0.0.0:9092
+| listener.security.protocol.map=SSL:SSL  : listener.security.protocol.map (flag --listener-security-protocol-map) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://127.0.0.1:9092. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:9092
+| listener.security.protocol.map=SSL:SSL  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: listener.security.protocol.map (flag --listener-security-protocol-map) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://127.0.0.1:9092. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:9092
+| listener.security.protocol.map=SSL:SSL listen=1 WALRUS_IN_IMAGE: listener.security.protocol.map (flag --listener-security-protocol-map) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://127.0.0.1:1. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:1
 | listener.security.protocol.map=SSL:SSL listeners=PLAINTEXT://:1 WALRUS_IN_IMAGE: starts
-| listener.security.protocol.map=SSL:SSL  WALRUS_IN_IMAGE: listener.security.protocol.map (flag --listener-security-protocol-map) asks for TLS or logins, but no listener has them: set listeners. For a port that is open to all, set listen
+| listener.security.protocol.map=SSL:SSL  WALRUS_IN_IMAGE: listener.security.protocol.map (flag --listener-security-protocol-map) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://0.0.0.0:9092. For a port that is open to all, set listeners=PLAINTEXT://0.0.0.0:9092
 | listener.security.protocol.map=SSL:SSL,PLAINTEXT:PLAINTEXT  : starts
 | listener.security.protocol.map=SSL:SSL,PLAINTEXT:PLAINTEXT  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: starts
 | listener.security.protocol.map=SSL:SSL,PLAINTEXT:PLAINTEXT listen=1 WALRUS_IN_IMAGE: starts
 | listener.security.protocol.map=SSL:SSL,PLAINTEXT:PLAINTEXT listeners=PLAINTEXT://:1 WALRUS_IN_IMAGE: starts
 | listener.security.protocol.map=SSL:SSL,PLAINTEXT:PLAINTEXT  WALRUS_IN_IMAGE: starts
-| sasl.enabled.mechanisms=PLAIN  : starts
-| sasl.enabled.mechanisms=PLAIN  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: sasl.enabled.mechanisms (flag --sasl-enabled-mechanisms) asks for TLS or logins, but no listener has them: set listeners, which is empty. For a port that is open to all, set listen
-| sasl.enabled.mechanisms=PLAIN listen=1 WALRUS_IN_IMAGE: starts
+| sasl.enabled.mechanisms=PLAIN  : sasl.enabled.mechanisms (flag --sasl-enabled-mechanisms) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://127.0.0.1:9092. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:9092
+| sasl.enabled.mechanisms=PLAIN  WALRUS_KAFKA_VARIABLES KAFKA_LISTENERS: sasl.enabled.mechanisms (flag --sasl-enabled-mechanisms) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://127.0.0.1:9092. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:9092
+| sasl.enabled.mechanisms=PLAIN listen=1 WALRUS_IN_IMAGE: sasl.enabled.mechanisms (flag --sasl-enabled-mechanisms) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://127.0.0.1:1. For a port that is open to all, set listeners=PLAINTEXT://127.0.0.1:1
 | sasl.enabled.mechanisms=PLAIN listeners=PLAINTEXT://:1 WALRUS_IN_IMAGE: starts
-| sasl.enabled.mechanisms=PLAIN  WALRUS_IN_IMAGE: starts
+| sasl.enabled.mechanisms=PLAIN  WALRUS_IN_IMAGE: sasl.enabled.mechanisms (flag --sasl-enabled-mechanisms) asks for TLS or logins, but no listener has them: set listeners=SASL_SSL://0.0.0.0:9092. For a port that is open to all, set listeners=PLAINTEXT://0.0.0.0:9092
 
 ## Settings that are read at the start can change only where they mean nothing
 >>> for flags in ("", "listeners=PLAINTEXT://:1 gateway.listen=2", f"listeners=A://:1 {MAP}=A:PLAINTEXT", "http.security.protocol=SSL"):

@@ -54,3 +54,9 @@ $ store check file://FOLDER/store
 $ store check file://FOLDER/store --json
 | {"snapshot": "file://FOLDER/store/snapshots/7", "cluster_id": "c", "taken_ms": 5, "topics": 2, "missing": [], "stale_partitions": [{"topic": "t", "partition": 1, "as_of_ms": 4}], "damaged_snapshot": "8", "old_folder": {"name": "old", "needed": true, "why": "it has segments"}}
 = exit 1
+
+## A node's variables don't stop a check, although its listeners were given in another way
+>>> setenv("WALRUS_FIRST_USER", "admin"); setenv("WALRUS_SUPER_USERS", "User:admin")
+$ store check
+! walrusmq store check: give the store's URL, or set remote.storage.url (see `walrusmq store check --help`)
+= exit 2

@@ -22,7 +22,8 @@ CALLS = [
     ("replace", ("source", "path"), "rename", "path", True),
     *((method, ("path",), "stat", "path", False) for method in ("size_of", "modified_ms", "exists", "folder_id")),
     *((method, ("path",), "statvfs", "path", False) for method in ("free_bytes", "total_bytes")),
-    *((method, ("path",), method, "path", method != "listdir") for method in ("unlink", "mkdir", "listdir")),
+    *((method, ("path",), method, "path", method != "listdir") for method in ("unlink", "listdir")),
+    ("mkdir", ("path", 0o700), "mkdir", "path", True),
     ("sync_folder", ("path",), "fsync", "path", True),
     ("remove_tree", ("path",), "unlink", "path", True),
 ]

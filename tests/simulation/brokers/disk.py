@@ -16,7 +16,7 @@ from simulation.brokers.threads import on_thread, pause
 from support.disks.lossy_disk import Inode
 from support.disks.sectors import SECTOR_BYTES
 
-from walrusmq.runtime.disk.files import Buffer
+from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer
 
 if TYPE_CHECKING:
     from simulation.brokers.machine import Machine
@@ -332,7 +332,7 @@ class DiskFiles:
         self._disk.change((path, None))
         self._world.checks.removed(self._machine, path)
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         self._change()
         if self._disk.find(path) is None:
             if not self._disk.free_bytes():

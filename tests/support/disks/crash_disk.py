@@ -27,7 +27,7 @@ from pathlib import Path
 from support.disks.sectors import SECTOR_BYTES, Sectors
 from support.timing.watched_threads import resting
 
-from walrusmq.runtime.disk.files import Buffer, OsFiles
+from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
@@ -236,10 +236,10 @@ class CrashDisk(OsFiles):
             os.unlink(path)
             self._live.pop(path, None)
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         with self._lock:
             self._enter("mkdir", path)
-            super().mkdir(path)
+            super().mkdir(path, mode)
             self._live.setdefault(path, _Folder())
 
     def listdir(self, path: str, /) -> list[str]:  # type: ignore[override]

@@ -159,7 +159,7 @@ class LossyDisk:
                 raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
             del self.names[path]
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = 0, /) -> None:
         with self._call("mkdir"):
             self._folders.add(path)
 

@@ -7,7 +7,7 @@ import os
 import re
 from typing import Any
 
-from walrusmq.runtime.disk.files import Files
+from walrusmq.runtime.disk.files import FOLDER_MODE, Files
 
 #: A device's name with any extension, a forbidden character, or an ending that Windows drops.
 UNSAFE_NAME = re.compile(
@@ -45,9 +45,9 @@ class StrictFiles:
         self._deleted.discard(fd)
         self._files.close(fd)
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         self._check_name(path)
-        self._files.mkdir(path)
+        self._files.mkdir(path, mode)
 
     def replace(self, source: str, target: str, /) -> None:
         self._check_name(target)

@@ -17,6 +17,9 @@ from support.wire.raw_client import TIMEOUT_S
 
 T = TypeVar("T")
 
+OWN_ADDRESS = "192.0.2.1"
+"""The address in `in_own_network` that isn't loopback."""
+
 
 class Namespace:
     """A network of its own, with only a loopback device at first."""
@@ -58,3 +61,10 @@ def new_namespace() -> Iterator[Namespace]:
         namespace = Namespace(holder.pid)
         namespace.ip("link set lo up")
         yield namespace
+
+
+def in_own_network(function: Callable[[], T]) -> T:
+    """Call a function where it may listen beyond loopback. Its threads and processes are in that network too."""
+    with new_namespace() as namespace:
+        namespace.ip(f"address add {OWN_ADDRESS}/32 dev lo")
+        return namespace.call(function)

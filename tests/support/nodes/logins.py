@@ -39,6 +39,13 @@ def login_settings(folder: Path, **given: Any) -> Settings:
     return Settings.load({name: value for name, value in named.items() if value is not None})
 
 
+def unprotected_beside(name: str) -> dict[str, str]:
+    """The settings with which a node accepts this one, even if it asks for a protection."""
+    if name.startswith(("ssl.", "sasl.", "first.")):
+        return {"listeners": "PLAINTEXT://127.0.0.1:0"}
+    return {"authorizer": "none"} if name in ("super.users", "allow.everyone.if.no.acl.found") else {}
+
+
 @asynccontextmanager
 async def node_with_logins(folder: Path, **given: Any) -> AsyncIterator[Node]:
     async with Node(login_settings(folder, **given)) as node:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 import click
 
 from walrusmq.broker.cluster.lost_majority import UNUSABLE, Loss, StoppedMember
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.node_settings import load_for_tool
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.cli import FAILED
 from walrusmq.cli.parsing.commands import Failed, show_result
@@ -39,7 +39,7 @@ def recover(
 
     try:
         given = {} if data_dir is None else {"data.dir": data_dir}
-        member = StoppedMember(Settings.load(given, os.environ, config).data_dir)
+        member = StoppedMember(load_for_tool(given, os.environ, config).data_dir)
         try:
             if is_moved:
                 keeps_offsets = member.confirm_move()

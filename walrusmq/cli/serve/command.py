@@ -292,7 +292,9 @@ def _readiness(node: Node) -> dict[str, Any]:
 def _start_line(node: Node) -> str:
     named = {port: "" if port.key == CLIENT_LISTENER else f"{port.name}://" for port in node.listener.ports}
     listen = ", ".join(f"{name}{Address(*port.address)}" for port, name in named.items())
-    http = f"{'http' if node.encryption.http is None else 'https'}://{Address(*node.http_address)}"
+    http = (
+        f"{'https' if node.settings.uses_https(node.settings.http_listen) else 'http'}://{Address(*node.http_address)}"
+    )
 
     gateway = "" if node.gateway_address is None else f", gateway on {Address(*node.gateway_address)}"
     if node.registry.port is not None:

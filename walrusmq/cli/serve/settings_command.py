@@ -10,7 +10,7 @@ import click
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.listeners import OVERRIDE
-from walrusmq.broker.settings.node_settings import SECTIONS
+from walrusmq.broker.settings.node_settings import SECTIONS, load_for_tool
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
     KAFKAS_NAMES,
@@ -133,10 +133,21 @@ class SettingsCommand(Command):
             if isinstance(option, SettingOption) and (value := ctx.params.pop(option.name)) is not None
         }
         try:
-            ctx.params["settings"] = Settings.load(given, os.environ, ctx.params.pop("config"))
+            ctx.params["settings"] = self.load(given, ctx.params.pop("config"))
         except SettingError as error:
             raise Failed(str(error)) from None
         return super().invoke(ctx)
+
+    def load(self, given: dict[str, object], file: str | None) -> Settings:
+        """Raises SettingError."""
+        return Settings.load(given, os.environ, file)
+
+
+class ToolCommand(SettingsCommand):
+    """A command that takes a node's settings, but runs no node."""
+
+    def load(self, given: dict[str, object], file: str | None) -> Settings:
+        return load_for_tool(given, os.environ, file)
 
 
 class SettingOption(Option):

@@ -14,7 +14,7 @@ from walrusmq.broker.settings.store_settings import STORE_URL, RestoreUrl
 from walrusmq.cli import FAILED
 from walrusmq.cli.parsing.commands import Failed, Group, json_option, tell
 from walrusmq.cli.serve.log_lines import log_to_stderr
-from walrusmq.cli.serve.settings_command import SettingOption, SettingsCommand
+from walrusmq.cli.serve.settings_command import SettingOption, ToolCommand
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
@@ -33,7 +33,7 @@ def store() -> None:
     """Verify an object store, and show what a restore would give."""
 
 
-@store.command("check", cls=SettingsCommand, examples=EXAMPLES)
+@store.command("check", cls=ToolCommand, examples=EXAMPLES)
 @click.argument("url", required=False)
 @json_option
 def check(url: str | None, as_json: bool, settings: Settings) -> int:

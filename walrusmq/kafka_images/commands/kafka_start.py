@@ -288,7 +288,8 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     if not add_scram:
         return
     from walrusmq.broker.data_folder import IDENTITY_NAME
-    from walrusmq.broker.settings import SettingError, Settings
+    from walrusmq.broker.settings import SettingError
+    from walrusmq.broker.settings.node_settings import load_for_tool
     from walrusmq.kafka_images.provisioning import formatted_users
     from walrusmq.kafka_images.settings import start_line
 
@@ -297,7 +298,7 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
         users.setdefault(name, []).append(credential)
 
     try:
-        folder = Settings.load({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
+        folder = load_for_tool({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
         if os.path.exists(os.path.join(folder, IDENTITY_NAME)):
             tell(f"{folder} is in use already, so --add-scram has no effect: use `walrusmq users add NAME`", err=True)
         else:

@@ -7,6 +7,7 @@ import os
 
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.disk import shared_files
+from walrusmq.runtime.disk.files import CLOSED_MODE
 from walrusmq.runtime.text.saved_text import read_text
 
 #: The name begins with a dot, so that a data folder with only this file still counts as empty.
@@ -30,7 +31,7 @@ def write(folder: str, users: Users) -> None:
         for credential in credentials
     ]
 
-    os.makedirs(folder, exist_ok=True)
+    os.makedirs(folder, CLOSED_MODE, exist_ok=True)
     path = os.path.join(folder, NAME)
     with open(f"{path}.new", "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         json.dump(rows, file)

@@ -7,7 +7,14 @@ from collections.abc import Callable
 from operator import eq
 from typing import NamedTuple
 
-from walrusmq.broker.settings.logins import KEYS, MECHANISMS, PASSWORD_MECHANISMS, mechanisms_in
+from walrusmq.broker.settings.logins import (
+    ANY_AUDIENCE,
+    ANY_ISSUER,
+    KEYS,
+    MECHANISMS,
+    PASSWORD_MECHANISMS,
+    mechanisms_in,
+)
 from walrusmq.kafka_images.settings.given import KafkaSetup, dotted
 from walrusmq.kafka_images.settings.protection import SECRETS_FOLDER
 
@@ -72,6 +79,8 @@ OF_LOGINS = (
     Admission((KEYS,)),
     Admission(("sasl.oauthbearer.expected.issuer",)),
     Admission(("sasl.oauthbearer.expected.audience",), is_within=_has_no_more_items),
+    Admission((ANY_ISSUER,), "false", _is_no_more_true),
+    Admission((ANY_AUDIENCE,), "false", _is_no_more_true),
     Admission(("connections.max.reauth.ms",)),
 )
 OF_LISTED_USERS = (

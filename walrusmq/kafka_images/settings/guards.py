@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS
-from walrusmq.broker.settings.protection import maps_to_protection
+from walrusmq.broker.settings.protection import BETWEEN_NODES, CLIENT_AUTH, maps_to_protection
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import LOOPBACK, PROTOCOLS
@@ -22,7 +22,6 @@ from walrusmq.kafka_images.settings import admissions
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted
 from walrusmq.kafka_images.settings.image import CLIENT_PORT
 from walrusmq.kafka_images.settings.ports import Port, ports_in, protocols_in
-from walrusmq.kafka_images.settings.protection import BETWEEN_NODES, CLIENT_AUTH
 from walrusmq.runtime.network.address import Address, is_loopback
 
 #: If one of these native settings is given, `BETWEEN_NODES` is the protocol of our internal port. In Kafka, it selects

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
-from walrusmq.broker.settings.protection import maps_to_protection
+from walrusmq.broker.settings.protection import BETWEEN_NODES, CIPHERS, CLIENT_AUTH, maps_to_protection
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, quote_text
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings import jaas
@@ -25,8 +25,6 @@ SECRETS_FOLDER = "/etc/kafka/secrets"
 BITNAMI_FOLDERS = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
 #: Each password is hashed at each start, which takes a few milliseconds.
 MAX_USERS = 200
-CLIENT_AUTH = "ssl.client.auth"
-BETWEEN_NODES = "security.inter.broker.protocol"
 LOGIN_MODULES = ("PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule")
 #: The mechanisms whose JAAS options list no users.
 WITHOUT_USERS = ("scram.sha.256", "scram.sha.512", "oauthbearer", "gssapi")
@@ -67,6 +65,7 @@ RESTRICTING = {
     "sasl.oauthbearer.expected.audience": _ANY,
     "connections.max.reauth.ms": _ANY,
     "max.connections.per.ip.overrides": re.compile(r":\s*+0\s*+(?:,|\Z)"),
+    CIPHERS: _ANY,
     "ssl.enabled.protocols": re.compile(r"(?i)\ATLSv1\.3\Z"),
     BETWEEN_NODES: _CLOSED,
     "http.security.protocol": _CLOSED,

@@ -14,6 +14,11 @@ from walrusmq.runtime.disk import shared_files
 from walrusmq.runtime.system import PLAIN, native, system
 
 FOLDER_MODE = 0o755
+CLOSED_MODE = 0o700
+"""For the data folder and the folders directly in it, since a user may have made the data folder, and left it open.
+
+Deeper folders have `FOLDER_MODE`, so that a ``chmod`` of the closed ones also opens the partitions that come later.
+"""
 
 Buffer = bytes | bytearray | memoryview
 
@@ -59,7 +64,7 @@ class Files(Protocol):
 
     def unlink(self, path: str, /) -> None: ...
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         """Create a folder in an existing parent. Does nothing if it already exists."""
         ...
 
@@ -123,9 +128,9 @@ class OsFiles:
     def set_modified_ms(self, path: str, written_ms: int, /) -> None:
         os.utime(path, ns=(written_ms * 1_000_000,) * 2)
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         try:
-            os.mkdir(path, FOLDER_MODE)
+            os.mkdir(path, mode)
         except FileExistsError:
             if not os.path.isdir(path):
                 raise

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Any, NamedTuple, TypeVar
 
-from walrusmq.runtime.disk.files import Buffer, Files
+from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED
 from walrusmq.runtime.timing import clocks
 
@@ -127,8 +127,8 @@ class WatchedFiles:
     def unlink(self, path: str, /) -> None:
         self._watch("unlink", path, True, self.unwatched.unlink, path)
 
-    def mkdir(self, path: str, /) -> None:
-        self._watch("mkdir", path, True, self.unwatched.mkdir, path)
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
+        self._watch("mkdir", path, True, self.unwatched.mkdir, path, mode)
 
     def listdir(self, path: str, /) -> list[str]:
         return self._watch("listdir", path, False, self.unwatched.listdir, path)

@@ -59,7 +59,9 @@ class TlsOptions:
     is_for_nodes: bool = False
     """Whether the port is for connections between nodes, which verify each other's certificates."""
     allows_plaintext: bool = False
-    """Whether a peer may go without TLS, while a cluster is switched over."""
+    """Whether a peer may go without TLS at first, while a cluster is switched over."""
+    trusts_any_server: bool = False
+    """Whether a dialer accepts any certificate, because the peer then proves a secret that is tied to it."""
     ca_password: str | None = field(default=None, repr=False)
 
     @property
@@ -108,6 +110,7 @@ class Credentials:
         """Reads the files. Raises BadCredentials."""
         self.options = options
         self.loaded = load(options)
+        self.allows_plaintext = options.allows_plaintext
 
 
 def fingerprint(options: TlsOptions) -> bytes:

@@ -301,7 +301,7 @@ class TlsAcceptor:
             return None
 
     def without_tls(self, connection: TlsConnection) -> asyncio.BaseProtocol | None:
-        if not self._credentials.options.allows_plaintext or self._forget(connection) is None:
+        if not self._credentials.allows_plaintext or self._forget(connection) is None:
             return None
         return self._new_protocol()
 
@@ -385,7 +385,8 @@ class TlsDialer:
         protocol, done = self._waiting.get(connection, (None, None))
         if done is None or done.done():
             return None
-        if self._credentials.options.ca is None and (why := self._refusal_without_ca(connection)):
+        options = self._credentials.options
+        if options.ca is None and not options.trusts_any_server and (why := self._refusal_without_ca(connection)):
             self._give_up(connection, OSError(f"its certificate isn't accepted: {why}"))
             return None
 

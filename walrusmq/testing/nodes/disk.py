@@ -8,7 +8,7 @@ import shutil
 import tempfile
 import weakref
 
-from walrusmq.runtime.disk.files import Buffer, OsFiles
+from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, OsFiles
 from walrusmq.runtime.system import native
 
 KILLED = "this broker was killed"
@@ -59,9 +59,9 @@ class TemporaryDisk(OsFiles):
         self._check()
         super().unlink(path)
 
-    def mkdir(self, path: str, /) -> None:
+    def mkdir(self, path: str, mode: int = FOLDER_MODE, /) -> None:
         self._check()
-        super().mkdir(path)
+        super().mkdir(path, mode)
 
     def remove_tree(self, path: str, /) -> None:
         self._check()

@@ -260,7 +260,7 @@ class Host:
             if not thread.is_paused:
                 thread.result(opening)
 
-        has_tls = self.last_node is not None and self.last_node.encryption.http is not None
+        has_tls = self.last_node is not None and self.last_node.settings.uses_https(self.registry_address)
         return f"{'https' if has_tls else 'http'}://{self.registry_address}"
 
     def forget_faults(self) -> None:

@@ -1,0 +1,89 @@
+"""Refuses a start or a restore whose settings leave out a protection that the data has had.
+
+A node's *profile* in the metadata lists its protections. Only a stated setting turns one off, because settings get
+lost: a file isn't named, or a container is made again without its variables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.command_encoding import UnreadableCommand, command_class, decode_command
+from walrusmq.broker.metadata.commands import RegisterNode
+from walrusmq.broker.metadata.own_protections import AUTHORIZER, protections_of
+from walrusmq.broker.metadata.profiles import NodeProfile, SetProfile
+from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.consensus.entry import KIND_COMMAND
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.node_parts import NodeParts
+
+
+def check_stored_log(parts: NodeParts) -> None:
+    """Compare the settings with the last profile in this node's own log. Raises SettingError.
+
+    This needs no other node. A node that has lost its settings may be unable to reach any.
+    """
+    # A member hasn't applied its whole log yet, so the ACLs in its image may be outdated.
+    has_acls = parts.proposer.log.is_alone and bool(parts.image.acls.rules)
+    _refuse_losses(parts.settings, "this node has had", [_last_profile(parts)], has_acls=has_acls)
+
+
+async def check_cluster(parts: NodeParts) -> None:
+    """Compare them with what the cluster knows, since a log can be lost or old. Call this once the node is registered.
+
+    Raises SettingError, KafkaError.
+    """
+    node = parts.image.nodes[parts.me.node_id]
+    former = node.former_profile
+    try:
+        _refuse_losses(parts.settings, "this node has had", [former], has_acls=False)
+    except SettingError:
+        # The registration has replaced the profile, so the next start would find nothing missing.
+        assert former is not None
+        await parts.proposer.propose(SetProfile(node_id=node.id, incarnation=node.incarnation, profile=former))
+        raise
+
+    _refuse_losses(parts.settings, "the cluster has", [], has_acls=bool(parts.image.acls.rules))
+
+
+def check_restored(image: ClusterImage, settings: Settings) -> None:
+    """Compare the settings with those of the nodes in a snapshot. Raises SettingError."""
+    profiles = [node.profile for node in image.nodes.values()]
+    _refuse_losses(settings, "the stored cluster had", profiles, has_acls=bool(image.acls.rules))
+
+
+def _refuse_losses(settings: Settings, who: str, profiles: Iterable[NodeProfile | None], *, has_acls: bool) -> None:
+    former = {name for profile in profiles if profile is not None for name in profile.protections}
+    if has_acls:
+        former.add(AUTHORIZER)
+
+    lost = [each for each in protections_of(settings) if each.name in former and not (each.is_on or each.is_stated)]
+    if lost:
+        names = "; ".join(each.name for each in lost)
+        ways = " and ".join(dict.fromkeys(each.way_off for each in lost))
+        raise SettingError(
+            f"{who} protections that these settings lack ({names}): give the node its security settings. To go without "
+            f"them, set {ways}"
+        )
+
+
+def _last_profile(parts: NodeParts) -> NodeProfile | None:
+    """The newest one, even if its entry isn't applied yet."""
+    log = parts.proposer.log
+    node_id = parts.me.node_id
+    for entry in reversed(log.core.log.entries(log.applied_index + 1, log.core.log.last_index)):
+        if entry.kind != KIND_COMMAND or command_class(entry.payload) not in (RegisterNode, SetProfile):
+            continue
+
+        try:
+            command = decode_command(entry.payload)
+        except UnreadableCommand:  # applying the entry reports it
+            continue
+        if isinstance(command, RegisterNode | SetProfile) and command.node_id == node_id and command.profile:
+            return command.profile
+
+    node = parts.image.nodes.get(node_id)
+    return None if node is None else node.profile
