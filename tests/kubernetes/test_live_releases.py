@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import re
 import shutil
 import ssl
@@ -99,6 +100,52 @@ def test_a_release_with_logins_and_tls_grows_is_upgraded_and_shrinks(release: Re
         assert "read it back" in release.run("helm", "test", release.name, "--logs")
         scale(release, 1)
     assert credentials(release) == before
+
+
+@pytest.mark.soak
+@pytest.mark.skipif("EARLIER_RELEASE" not in os.environ, reason="needs EARLIER_RELEASE: see .ci/with-kubernetes")
+def test_a_secured_release_of_the_last_version_is_upgraded_and_rolled_back(release: Release, tmp_path: Path) -> None:
+    def versions() -> set[str]:
+        release.wait_until_ready()
+        traffic.wait_for_progress()
+        return {release.walrusmq("--version", pod=pod) for pod in range(3)}
+
+    chart = subprocess.run(
+        ["git", "archive", f"{os.environ['EARLIER_RELEASE']}:deploy/helm"], capture_output=True, check=True
+    )
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=chart.stdout, check=True)
+    config = QUICK | {"authorizer": "standard"}
+    release.values |= {"auth": {"enabled": True}, "tls": {"enabled": True}, "config": config}
+    earlier = release.values | {"image": {"repository": "localhost/walrusmq", "tag": "earlier"}}
+    release.run("helm", "install", release.name, tmp_path, "-f", "-", stdin=json.dumps(earlier))
+    release.wait_until_ready()
+    level = json.loads(release.walrusmq("nodes", "--json"))["feature_level"]
+
+    with traffic_to(release.bootstrap, credentials(release)) as traffic:
+        before = versions()
+        release.apply(config=config | {"feature.level.max": level})
+        assert versions().isdisjoint(before)
+        release.run("helm", "rollback", release.name)
+        assert versions() == before
+
+
+@pytest.mark.soak
+def test_another_user_id_takes_over_the_volumes_and_logins_go_only_on_purpose(release: Release) -> None:
+    def as_user(number: int) -> dict[str, int]:
+        return dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"), number)
+
+    install(release, replicaCount=1, auth={"enabled": True}, podSecurityContext=as_user(12345))
+    release.walrusmq("produce", "orders", "tea")
+
+    release.apply(auth={"enabled": False}, podSecurityContext=as_user(23456))
+    wait_for(
+        lambda: "To go without them" in release.kubectl("get", "pod/walrusmq-0", "--ignore-not-found", "-o", "json")
+    )
+
+    release.apply(config=QUICK | {"listeners": "PLAINTEXT://0.0.0.0:9092", "gateway.security.protocol": "PLAINTEXT"})
+    release.kubectl("delete", "pod/walrusmq-0")  # Kubernetes doesn't update a pod that isn't ready
+    release.wait_until_ready()
+    assert release.walrusmq("consume", "orders") == "tea\n"
 
 
 def test_with_a_pod_down_helm_refuses_and_a_second_pod_waits_until_the_lost_one_is_refilled(release: Release) -> None:
