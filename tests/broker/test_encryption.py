@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
+from support.external.namespaces import OWN_ADDRESS, in_own_network
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.nodes.embedded_clusters import put, roll, three_nodes
 from support.nodes.tls import issue, tls_wire, trusting
@@ -276,6 +277,24 @@ async def decrypting_relay(made, address):
     serving.load_cert_chain(between.certificate, between.key)
     async with await asyncio.start_server(relay, "127.0.0.1", 0, ssl=serving) as server:
         yield server.sockets[0].getsockname()
+
+
+@pytest.mark.medium
+def test_the_secret_cant_be_relayed_if_nodes_have_tls_only_by_default(tmp_path, made):
+    given = made.settings() | {"listen": None, "listeners": "SSL://127.0.0.1:0", "internal_listen": f"{OWN_ADDRESS}:0"}
+    given["cluster_secret"] = BETWEEN_NODES["cluster_secret"]
+
+    async def join_through_relay():
+        async with (
+            running_node(tmp_path / "1", **given) as one,
+            decrypting_relay(made, one.internal_address) as relay,
+            asyncio.timeout(10),
+            running_node(tmp_path / "2", join="{}:{}".format(*relay), **given),
+        ):
+            pass
+
+    with pytest.raises(JoinRefused, match=r"cluster\.secret .* doesn't match"):
+        in_own_network(lambda: asyncio.run(join_through_relay()))
 
 
 async def test_the_secret_cant_be_relayed_by_somebody_with_a_certificate_of_the_same_ca(tmp_path, made):

@@ -272,6 +272,11 @@ def test_the_securing_recipe_refuses_no_client_of_the_nodes_the_gateway_or_the_r
         secured = {name: publish(name, 9096) for name in NODES}
         for name in NODES:
             variables[name] |= both_ways | {"WALRUS_ADVERTISED_LISTENERS": f"SASL_SSL://{secured[name]}"}
+            variables[name] |= {
+                "WALRUS_CLUSTER_SECRET": "made-up-for-this-test",
+                "WALRUS_PREVIOUS_CLUSTER_SECRET": variables[name]["WALRUS_CLUSTER_SECRET"],
+                "WALRUS_HTTP_SECURITY_PROTOCOL": "PLAINTEXT",
+            }
             services[name]["volumes"].append(f"{tmp_path}/certs:/certs:ro")
         second_gateway = publish("node-2", 9095)
         variables["node-2"] |= {
@@ -290,7 +295,7 @@ def test_the_securing_recipe_refuses_no_client_of_the_nodes_the_gateway_or_the_r
 
         for name in NODES:
             variables[name] |= closed
-            del variables[name]["WALRUS_ADVERTISED_LISTENER"]
+            del variables[name]["WALRUS_ADVERTISED_LISTENER"], variables[name]["WALRUS_PREVIOUS_CLUSTER_SECRET"]
         roll(new)
 
         connect(gateway, login).check()

@@ -6,6 +6,7 @@ from itertools import product
 
 import pytest
 from support.consensus.transports import Node, identity
+from support.waiting import until
 
 from walrusmq.certificates import make_certificates
 from walrusmq.consensus.transport.errors import TransportError
@@ -57,3 +58,25 @@ async def test_a_changing_node_still_refuses_other_secrets_and_other_cas(tmp_pat
     changing = SECRETS[1], tls_stages(tmp_path / "own")[1]
     for stranger in (None, None), (Secret("third"), None), (SECRETS[1], tls_stages(tmp_path / "other")[1]):
         assert await outcome_of(stranger, changing) == await outcome_of(changing, stranger) == "refused"
+
+
+@pytest.mark.parametrize("is_dialer", [True, False])
+@pytest.mark.parametrize("peer_has_tls", [True, False])
+async def test_a_node_that_begins_to_insist_on_tls_closes_only_connections_without_it(
+    tmp_path, is_dialer, peer_has_tls
+):
+    stages = tls_stages(tmp_path)
+    own, peer = (
+        Transport(identity(node_id), Address("127.0.0.1", 0), Node(node_id), secret=SECRETS[0], credentials=credentials)
+        for node_id, credentials in ((1, stages[1]), (2, stages[1] if peer_has_tls else None))
+    )
+    dialer, acceptor, acceptor_id = (own, peer, 2) if is_dialer else (peer, own, 1)
+    try:
+        dialed = await dialer._dial(await acceptor.start(), Purpose.CONTROL, acceptor_id, 15_000)
+        await until(lambda: acceptor._acceptor.is_connected(3 - acceptor_id))
+        (connection,) = [dialed] if is_dialer else own._acceptor.connections
+        own.drop_plaintext()
+        assert connection.is_closing != peer_has_tls
+    finally:
+        await own.stop()
+        await peer.stop()
