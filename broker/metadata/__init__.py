@@ -16,7 +16,7 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
 - ``members`` and ``holders`` count replicas. Subscribers get ``changes``.
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
 - The nodes' ``profiles`` decide the ``cluster_values`` of settings. ``capabilities`` compares them for a new node.
-  A node builds its ``own_profile``, and reports its ``differences`` from the others.
+  A node builds its ``own_profile`` with its ``own_protections``, and reports its ``differences`` from the others.
   Values for single nodes are ``contenders``, from which each node works out the same ``values_in_effect``.
   ``value_changes`` says how those change, and what a removal would do to them.
 - ``pending_balance`` is what the balancer still has to do.

@@ -82,7 +82,7 @@ def _like(module: ModuleType, **replaced: object) -> SimpleNamespace:
     return SimpleNamespace(**{**vars(module), **replaced})
 
 
-def _make_folders(path: object, exist_ok: bool = False) -> None:
+def _make_folders(path: object, mode: int = 0, exist_ok: bool = False) -> None:
     Running.process.machine.files.mkdir(str(path))
 
 
