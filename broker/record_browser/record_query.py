@@ -29,8 +29,12 @@ class BadQuery(ValueError):
 
 
 def may_read(request: HttpRequest) -> bool:
-    """Whether the request comes from this machine, and not through a proxy on it."""
-    return is_loopback(request.peer) and not any(name in request.headers for name in FORWARDED)
+    """Whether the request comes from this machine, and not through a proxy on it.
+
+    A bare ``proxy_pass`` of nginx adds no header, but speaks HTTP/1.0, which no browser does.
+    """
+    is_forwarded = request.minor_version == "0" or any(name in request.headers for name in FORWARDED)
+    return is_loopback(request.peer) and not is_forwarded
 
 
 def parameters(query: str) -> dict[str, str]:
