@@ -235,6 +235,12 @@ class DataFolder:
             self._lock_fd = None
 
     def _make(self) -> None:
+        if (mount := system.missing_mount(str(self.path))) is not None:
+            raise DataFolderError(
+                f"the data folder {self.path} belongs on {mount}, which /etc/fstab lists, but which isn't mounted: "
+                "mount it, or choose another data.dir"
+            )
+
         try:
             os.makedirs(self.path, CLOSED_MODE, exist_ok=True)
         except FileExistsError:

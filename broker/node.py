@@ -101,7 +101,6 @@ class Node:
         self.cluster = cluster = Cluster(parts, run, serving)
         failovers = FailoverWaits(parts.image, cluster.is_connected, parts.slicer, parts.clock.monotonic)
         self.partitions = partitions = PartitionServices(parts, store, cluster, failovers.is_under_way)
-        self.object_store = build_object_store(parts, store, partitions, bucket)
         self._startup = Startup(parts, self.files, store, run, cluster, partitions, opened)
         self._settings_log = SettingsLog(parts)
 
@@ -109,6 +108,7 @@ class Node:
         authorizer = new_authorizer(parts.settings, parts.image, parts.metrics, parts.clock)
         self._coordinators = coordinators = Coordinators(parts, partitions.led, cluster, deadlines, authorizer, opened)
         store.appends.tickets = lambda: coordinators.transaction_peers().tickets
+        self.object_store = build_object_store(parts, store, partitions, cluster, coordinators, bucket)
         self.services = services = build_services(
             parts, store, cluster, failovers, partitions, coordinators, deadlines, authorizer
         )
@@ -300,6 +300,12 @@ class Node:
         logs.
         """
         self.is_stuck = not await self._stop.shut_down()
+
+    @property
+    def has_unstored_data(self) -> bool:
+        """Whether the last upload of its stop was incomplete, so that the object store lacks something."""
+        last_upload = self._stop.last_upload.started
+        return last_upload is not None and last_upload.is_incomplete
 
     async def kill(self) -> None:
         """Stop like a killed process: send no responses, and notify no other node.

@@ -66,6 +66,9 @@ class Feature(Enum):
     STORED_SUMS = 10, "stored checksums of small batches"
     """A log's running checksums are kept in a `.sums` file."""
 
+    OFFSET_CUTS = 11, "snapshots whose offsets wait for their records"
+    """Each node uploads what it has acknowledged, when the controller asks."""
+
     def __init__(self, level: int, label: str) -> None:
         self.level = level
         self.label = label

@@ -9,10 +9,11 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 
-from walrusmq.runtime.timing.clocks import is_dated
+from walrusmq.runtime.timing.clocks import is_ahead, is_dated
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.transactions import Aborts
-from walrusmq.segments.segment import SealedSegment
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 
 class Chain:
@@ -129,30 +130,42 @@ class Chain:
             log.close()
 
 
+def newest_ms(max_timestamp: int, written_ms: int, now_ms: int) -> int | None:
+    """The time from which a segment's age counts: the later of its largest timestamp and its last write.
+
+    So records with old timestamps stay as long as any others. None if neither tells, because it is unknown or ahead.
+    """
+    if is_ahead(written_ms, now_ms):
+        return None
+    return max((time_ms for time_ms in (max_timestamp, written_ms) if is_dated(time_ms, now_ms)), default=None)
+
+
 async def find_retention_start(
     sealed: Sequence[SealedSegment],
     now_ms: int,
-    retention_ms: int,
-    retention_bytes: int,
+    config: LogConfig,
     open_size: int,
     log_start_offset: int,
-    written_ms: Callable[[SealedSegment], Awaitable[int]],
+    file_time_ms: Callable[[SealedSegment], Awaitable[int]],
 ) -> int | None:
     """The new log start offset under retention, or None if nothing has expired.
 
-    `open_size` is the open segment's size in bytes. A negative limit means no limit. As in Kafka, whole segments are
-    removed, oldest first. A segment expires by age if its largest timestamp (ms) is too old. Without timestamps, or
-    with one from the future, `written_ms` gives its file's time. It expires by size if at least `retention_bytes`
-    remain without it. It also expires if all its records were deleted before it was sealed.
+    `open_size` is the open segment's size in bytes. As in Kafka, whole segments are removed, oldest first. A segment
+    expires by age if its `newest_ms` is too old, or without one, its `file_time_ms`. It expires by size if at least
+    `retention_bytes` remain without it. It also expires if all its records were deleted before it was sealed.
     """
     start: int | None = None
-    excess = open_size + sum(segment.size_bytes for segment in sealed) - retention_bytes if retention_bytes >= 0 else -1
+    limit_bytes = config.retention_bytes
+    excess = open_size + sum(segment.size_bytes for segment in sealed) - limit_bytes if limit_bytes >= 0 else -1
+
     for segment in sealed:
         if segment.end_offset > log_start_offset and excess < segment.size_bytes:
-            if retention_ms < 0:
+            if config.retention_ms < 0:
                 break
-            newest_ms = segment.max_timestamp if is_dated(segment.max_timestamp, now_ms) else await written_ms(segment)
-            if newest_ms >= now_ms - retention_ms:
+            written_ms = NO_TIMESTAMP if config.ages_by_timestamp else segment.written_ms
+            if (time_ms := newest_ms(segment.max_timestamp, written_ms, now_ms)) is None:
+                time_ms = await file_time_ms(segment)
+            if time_ms >= now_ms - config.retention_ms:
                 break
         excess -= segment.size_bytes
         start = max(segment.end_offset, log_start_offset)

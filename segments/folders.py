@@ -15,6 +15,7 @@ from walrusmq.segments.log.partition_folder import PartitionFolder, folder_name,
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.restarts.folder_use import RUN_FILES, TOPICS_FOLDER
+from walrusmq.segments.restarts.progress import PROGRESS_FILE
 from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.stamps import STAMP_FILES
 
@@ -22,6 +23,7 @@ logger = logging.getLogger("walrusmq.segments")
 
 STOP_REMOVALS_S = 0.5
 """The time limit for removing deleted topics' folders at shutdown. The rest are removed at the next startup."""
+_OTHER_NAMES = frozenset({SET_ASIDE, PROGRESS_FILE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES})
 
 
 class PartitionFolders:
@@ -39,7 +41,7 @@ class PartitionFolders:
 
     def list_all(self) -> None:
         """Find the folders, once the journal has been replayed. Raises OSError."""
-        self.names = set(self._files.listdir(self.path)) - {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
+        self.names = set(self._files.listdir(self.path)) - _OTHER_NAMES
         self._was_set_aside = set(names_set_aside(self._files, self.path))
         if self.names:
             self._files.sync_folder(self.path)

@@ -99,6 +99,8 @@ class SealedSegment:
     """The leader epochs of a merged segment's batches. Empty for any other segment."""
     absent_members: tuple[int, ...] = field(default=(), compare=False, repr=False)
     """The members that missed the seal, until the segment is repaired. They have most of its bytes."""
+    written_ms: int = field(default=NO_TIMESTAMP, compare=False, repr=False)
+    """When its last batch was written, by the leader's clock. Unknown if a release before 0.14.0 has sealed it."""
 
     @property
     def spans(self) -> tuple[EpochSpan, ...]:
@@ -180,6 +182,7 @@ def merge_pieces(pieces: Sequence[SealedSegment], epochs: Container[int] | None 
         pieces[-1],
         first_offset=first_offset,
         epochs=tuple(spans),
+        written_ms=max(piece.written_ms for piece in pieces),
         abort_count=sum(piece.abort_count for piece in pieces),
         crossing_aborts=tuple(
             abort for abort in aborts if abort.first_offset < first_offset or abort.marker_offset >= end_offset

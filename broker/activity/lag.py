@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.activity.record_times import sealed_at
+from walrusmq.broker.groups.offsets import IDLE_MS
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.holders import is_lost
 from walrusmq.broker.metadata.image import ClusterImage
@@ -33,7 +34,7 @@ MAX_TIMED_PARTITIONS = 32
 """Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
 MAX_TIMED_RECORDS = 10_000
 """The limit on reads for all groups together."""
-UNLOGGED_FIELDS = ("trend", "waiting", "uncommitted")
+UNLOGGED_FIELDS = ("trend", "waiting", "uncommitted", "is_abandoned")
 
 
 class OffsetSample(NamedTuple):
@@ -125,6 +126,8 @@ class LagWatch:
         for group in activity.groups():
             for reading in readings(group, self._node.image):
                 lag, places = yield from _count(group, reading, activity)
+                if not group.members and 0 < group.committed_ms <= self._node.clock.now_ms() - IDLE_MS:
+                    lag, places = lag._replace(is_abandoned=True, uncommitted=()), []
                 unread[lag] = places[:room]
                 room -= len(unread[lag])
             yield

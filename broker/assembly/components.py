@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.assembly.client_ports import buffered_bytes
 from walrusmq.broker.assembly.logins import new_logins
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.assembly.coordinators import Coordinators
     from walrusmq.broker.cluster.cluster import Cluster
+    from walrusmq.broker.coordination.shards import Shards
     from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.object_store.bucket import Bucket
@@ -82,7 +83,12 @@ def build_store(parts: NodeParts, clients_now_ms: Callable[[], int] | None) -> S
 
 
 def build_object_store(
-    parts: NodeParts, store: SegmentStore, partitions: PartitionServices, bucket: Bucket | None
+    parts: NodeParts,
+    store: SegmentStore,
+    partitions: PartitionServices,
+    cluster: Cluster,
+    coordinators: Coordinators,
+    bucket: Bucket | None,
 ) -> ObjectStore | None:
     """Build the parts for tiered storage. Without ``remote.storage.url``, they aren't even imported."""
     if parts.settings.remote_storage_url is None:
@@ -90,7 +96,11 @@ def build_object_store(
 
     from walrusmq.broker.object_store.assembly import ObjectStore
 
-    return ObjectStore(parts, store, partitions, bucket)
+    def transaction_shards() -> Shards[Any] | None:
+        transactions = coordinators.transactions.started
+        return None if transactions is None else transactions.shards
+
+    return ObjectStore(parts, store, partitions, cluster, transaction_shards, bucket)
 
 
 def build_services(

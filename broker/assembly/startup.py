@@ -122,6 +122,7 @@ class Startup:
         if not first.demands(Action.SKIP_OFFSETS):
             stamps.renew(first)
 
+        store.resources.commit.after_round = stamps.progress.advance
         run.begin(first)
         self._parts.image.has_zero_epochs = me.has_zero_epochs
         has_lost_journal = self._partitions.start_store(first, self._opened)

@@ -176,6 +176,11 @@ class Shards(Generic[S]):
         return self.is_loading or self.log.is_writing or is_sending
 
     @property
+    def sendings(self) -> set[PendingMarkers]:
+        """The markers that are under way."""
+        return {sending for ownership in self._ownerships.values() for sending in ownership.sendings.values()}
+
+    @property
     def loaded(self) -> list[S]:
         """The shards that aren't loading."""
         return [ownership.shard for ownership in self._ownerships.values() if ownership.shard is not None]

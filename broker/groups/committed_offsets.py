@@ -10,9 +10,11 @@ import contextlib
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from heapq import heappush, heappushpop
 
 from walrusmq.broker.coordination.shards import Shards
-from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic, TopicPartition
+from walrusmq.broker.groups.members import GroupsMemory, bytes_of_group
+from walrusmq.broker.groups.offsets import IDLE_MS, CommittedOffset, OffsetsByTopic, TopicPartition
 from walrusmq.broker.groups.shard import GroupShard, Removal
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import Marker
@@ -21,6 +23,7 @@ from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.timing.waits import Deferred
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.transaction_admission import Origin
+from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.sync.commit import Acknowledged
 
 logger = logging.getLogger("walrusmq.groups")
@@ -29,6 +32,9 @@ logger = logging.getLogger("walrusmq.groups")
 REMOVALS_PER_BATCH = 200
 #: How many groups' expired offsets are logged one by one in a period of `LogBudget.summed`.
 EXPIRY_LINES = 20
+#: How many idle groups are chosen for removal at once. Sorting them takes a few milliseconds.
+MAX_CHOSEN = 5_000
+REMOVED_IDLE = "removed the offsets of group %s, which was idle for over a week: max.groups.bytes is short"
 
 
 class CommittedOffsets:
@@ -133,9 +139,44 @@ class CommittedOffsets:
             async for group_id, count in self._slicer.each((await self._remove_old(shard, expired)).items()):
                 name = shortened(group_id)
                 cause = f"offsets.retention.minutes is {retention_ms // 60_000}"
+                if retention_ms == FOREVER:
+                    cause = "its client has set a retention"
                 if self._expiries.admits(name):
                     logger.info("unused offsets of group %s have expired: %s", name, cause, extra={"partitions": count})
             await self._remove_old(shard, ([Removal(group_id, None)] for group_id in group_ids))
+
+    async def make_room(self, memory: GroupsMemory, now_ms: int) -> None:
+        """While the memory is short, remove the groups that have been idle for `IDLE_MS`, the oldest first."""
+        while memory.excess_bytes > 0:
+            used_bytes = memory.used
+            for shard, group_ids in await self._oldest_idle(memory, now_ms):
+                removals = (shard.find_expired_offsets(group_id, IDLE_MS, now_ms) for group_id in group_ids)
+                for group_id in await self._remove_old(shard, removals):
+                    if self._expiries.admits(name := shortened(group_id)):
+                        logger.warning(REMOVED_IDLE, name)
+                await self._remove_old(shard, ([Removal(group_id, None)] for group_id in group_ids))
+
+            if memory.used >= used_bytes:
+                return
+
+    async def _oldest_idle(self, memory: GroupsMemory, now_ms: int) -> Iterable[tuple[GroupShard, list[str]]]:
+        """As many of the longest idle groups as the memory needs, up to `MAX_CHOSEN`, by shard."""
+        shards = list(self._shards.loaded)
+        newest_first: list[tuple[int, str, int]] = []
+        for place, shard in enumerate(shards):
+            async for group_id in self._slicer.each(list(shard.groups)):
+                if (since_ms := shard.idle_since_ms(group_id)) is not None and since_ms <= now_ms - IDLE_MS:
+                    push = heappush if len(newest_first) < MAX_CHOSEN else heappushpop
+                    push(newest_first, (-since_ms, group_id, place))
+
+        chosen: dict[GroupShard, list[str]] = {}
+        excess_bytes = memory.excess_bytes
+        async for _, group_id, place in self._slicer.each(sorted(newest_first, reverse=True)):
+            if excess_bytes <= 0:
+                break
+            chosen.setdefault(shards[place], []).append(group_id)
+            excess_bytes -= bytes_of_group(group_id) + shards[place].offsets.bytes_of(group_id)
+        return chosen.items()
 
     def sweep(self, shards: Iterable[GroupShard]) -> None:
         """Hide the offsets of deleted topics now, and remove them in the background."""

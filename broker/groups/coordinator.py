@@ -50,6 +50,7 @@ from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.timing.waits import Deadlines, Deferred
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.sync.commit import Acknowledged
 
 logger = logging.getLogger("walrusmq.groups")
@@ -288,9 +289,11 @@ class GroupCoordinator:
 
     async def expire_offsets(self) -> None:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
-        retention_ms = self._settings.offsets_retention_minutes * MS_PER_MINUTE
+        minutes = self._settings.offsets_retention_minutes
         self.shards.log_clock_jump()
-        await self.committed.expire(retention_ms, self._clock.now_ms)
+        await self.committed.expire(FOREVER if minutes is None else minutes * MS_PER_MINUTE, self._clock.now_ms)
+        if minutes is None:
+            await self.committed.make_room(self._limits.memory, self._clock.now_ms())
 
     async def store_silent_members(self) -> None:
         """Store the deadlines of members with overdue heartbeats, for the next coordinator."""

@@ -26,6 +26,8 @@ logger = logging.getLogger("walrusmq.groups")
 
 #: The default for ``max.groups.bytes``: the memory for groups, members and committed offsets together.
 MAX_GROUPS_BYTES = 512 << 20
+#: Above this part, the memory counts as short, because a single address is refused at one half.
+SHORT_FRACTION = 0.4
 #: Object overhead, excluding strings, measured with Python 3.11.
 GROUP_BYTES = 2500
 MEMBER_BYTES = 700
@@ -120,6 +122,11 @@ class GroupsMemory(FairBudget):
     def __init__(self, capacity: int = MAX_GROUPS_BYTES) -> None:
         super().__init__(capacity)
         self._has_warned = False
+
+    @property
+    def excess_bytes(self) -> float:
+        """How much more than `SHORT_FRACTION` is in use."""
+        return self.used - SHORT_FRACTION * self.capacity
 
     def check(self, owner: str, more_bytes: int) -> None:
         """Raise GroupMaxSizeReached if this would exceed the owner's part of the budget.

@@ -27,6 +27,8 @@ NO_EPOCH = -1
 NO_EXPIRY_MS = -1
 #: The memory per offset, excluding metadata: 180 to 430 bytes, depending on the partitions per topic.
 OFFSET_BYTES = 300
+#: A group without members or commits for this long raises no alert, and gives way if memory is short.
+IDLE_MS = 7 * 86_400_000
 
 #: The value versions that Kafka writes. The version with an expiry time has no fields for epoch and topic id.
 OFFSET_VERSION = 4
@@ -87,6 +89,10 @@ class Offsets:
     def of(self, group_id: str) -> OffsetsByTopic:
         """A group's offsets, which may be empty. Don't modify them."""
         return self._by_group.get(group_id, {})
+
+    def bytes_of(self, group_id: str) -> int:
+        """The memory that a group's offsets use."""
+        return sum(sum(map(bytes_of_offset, by_index.values())) for by_index in self.of(group_id).values())
 
     def read_per_s(self, group_id: str, topic: str, now_ms: int) -> float | None:
         """How fast a group's offsets in a topic have advanced lately, if that is known."""

@@ -470,6 +470,21 @@ class GroupShard:
                 ]
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
 
+    def idle_since_ms(self, group_id: str) -> int | None:
+        """When a group last had a member or a commit. None if it has members, or none of its offsets can expire."""
+        group = self.groups.get(group_id)
+        if group is None or group.has_members or group.topics_in_use() is None:
+            return None
+
+        commit_times_ms = [
+            committed.commit_ms
+            for topic, partitions in self.offsets.of(group_id).items()
+            for index, committed in partitions.items()
+            if not self._is_needed_cursor(group_id, topic, index, committed)
+        ]
+        empty_since_ms = group.empty_since_ms if group.protocol_type is not None else None
+        return max(*commit_times_ms, empty_since_ms or 0) if commit_times_ms else None
+
     def _is_needed_cursor(self, group_id: str, topic: str, index: int, committed: CommittedOffset) -> bool:
         """Whether an offset is the cursor of one of our commands, which would repeat records without it."""
         is_cursor = committed.metadata == CURSOR_METADATA or group_id in (GET_CURSOR, REDRIVE_CURSOR)

@@ -10,7 +10,8 @@ from typing import Any
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource
 from walrusmq.broker.handlers.steps.audit import audit
-from walrusmq.broker.metadata.commands import ResourceType
+from walrusmq.broker.handlers.steps.omitted_configs import check_omissions
+from walrusmq.broker.metadata.commands import ResourceType, SetConfigs
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.security.dead_letter_acls import TOPIC_CONFIG, refusal_of_topic
@@ -89,7 +90,7 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
         elif (denied := _refusal_of_dead_letters(alteration, context)) is not None:
             outcomes[place] = denied
         elif validate_only:
-            outcomes[place] = _fault(planner, alteration)
+            outcomes[place] = _fault(node, planner, alteration)
         else:
             requested[place] = alteration
 
@@ -128,9 +129,16 @@ def _refusal_of_dead_letters(alteration: Alteration, context: Context) -> KafkaE
     return next(filter(None, (refusal_of_topic(context.access, name) for name in named - {present} if name)), None)
 
 
-def _fault(planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
+def _plan(node: Services, planner: ConfigPlanner, alteration: Alteration) -> SetConfigs:
+    command = planner.plan(alteration)
+    if alteration.is_whole:
+        check_omissions(command, node)
+    return command
+
+
+def _fault(node: Services, planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
     try:
-        planner.plan(alteration)
+        _plan(node, planner, alteration)
     except KafkaError as error:
         return error
     return None
@@ -139,6 +147,6 @@ def _fault(planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
 async def _apply(node: Services, planner: ConfigPlanner, alteration: Alteration) -> None:
     """Wait for earlier changes to the same resource, then apply this alteration. Raises a KafkaError."""
     async with node.proposer.config_lock(alteration.resource_type, alteration.resource_name):
-        command = planner.plan(alteration)
+        command = _plan(node, planner, alteration)
         if command.configs:
             await node.proposer.propose(command)

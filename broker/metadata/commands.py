@@ -25,7 +25,7 @@ from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 10
+FEATURE_LEVEL = 11
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
 AUTO_REPLICAS = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
@@ -133,6 +133,7 @@ class CommandTail:
     transactions: list[CommandTransaction] = field(Array(CommandTransaction), "0+")
     stored_key: str = field(String, "0+")
     recorded_at: int = field(Int64, "0+")
+    written_ms: int = field(Int64, "0+", tag=0, default=-1)
 
 
 @declared_struct
@@ -284,6 +285,8 @@ class RolloverSegment:
     crossing_aborts: list[CommandAbort] = field(Array(CommandAbort), "3+")
     open_transactions: list[CommandTransaction] = field(Array(CommandTransaction), "3+")
     """The transactions that are still open when the next segment begins."""
+    written_ms: int = field(Int64, "3+", tag=0, default=-1, ignorable=True)
+    """See `SealedSegment.written_ms`. No applier depends on it, so an older node may skip it."""
 
     @property
     def is_discard(self) -> bool:

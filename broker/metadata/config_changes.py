@@ -36,7 +36,6 @@ KINDS_ELSEWHERE = {8: "loggers"}
 #: The maximum length of a group id. With it, all groups that a node can hold fit in one response.
 MAX_GROUP_ID_LENGTH = 255
 _CONNECTIONS = ("max.connections", "max.connections.per.ip")
-_FLUSHES = ("log.flush.interval.messages", "log.flush.interval.ms")
 
 
 class Operation(IntEnum):
@@ -205,21 +204,9 @@ class ConfigPlanner:
                 )
         if name in _CONNECTIONS and parsed == 0:
             raise InvalidRequest(f"{name} can't become 0 while the node runs: nobody could connect to undo it")
-        self._refuse_flush_beside_batch(name, parsed)
         check_known_to_all(self._image, name)
         # The secrets that can be changed at run time have no effect here, so their values aren't stored.
         return HIDDEN if setting.is_secret else value
-
-    def _refuse_flush_beside_batch(self, name: str, value: object) -> None:
-        settings = self._settings
-        if name not in _FLUSHES or settings.fsync != "batch" or "fsync" not in settings.sources:
-            return
-        if name == "log.flush.interval.messages" and value == 1:
-            return
-        raise InvalidRequest(
-            f"{name} would have no effect: fsync is batch ({settings.origin('fsync')}), which syncs before each "
-            "acknowledgement anyway"
-        )
 
 
 def no_configs_of(resource_type: int) -> InvalidRequest:

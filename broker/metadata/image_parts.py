@@ -209,6 +209,7 @@ class PartitionImage:
             crossing_aborts=image_aborts(command.crossing_aborts),
             was_replicated=old.is_replicated,
             absent_members=absent_members,
+            written_ms=command.written_ms,
         )
 
         opened = OpenSegment(

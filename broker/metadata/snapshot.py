@@ -104,6 +104,7 @@ class SavedSealedSegment:
     was_replicated: bool = field(Bool, "7+", tag=0, ignorable=True)
     epochs: list[SavedEpochSpan] = field(Array(SavedEpochSpan), "8+", ignorable=True)
     absent_members: list[int] = field(Array(Int32), "8+", tag=1, ignorable=True)
+    written_ms: int = field(Int64, "8+", tag=2, default=-1, ignorable=True)
 
 
 @declared_struct
@@ -538,6 +539,7 @@ def _load_sealed_segments(
                 segment.was_replicated,
                 _spans(segment.epochs) if segment.epochs else (),
                 tuple(segment.absent_members),
+                segment.written_ms,
             )
         )
         if not len(sealed) % SEGMENTS_PER_BLOCK:

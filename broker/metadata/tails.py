@@ -22,7 +22,7 @@ from walrusmq.broker.metadata.transaction_facts import (
 )
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.transactions import Aborts, Transactions
-from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment, place_of
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenTransaction, SealedSegment, place_of
 
 MAX_TAILS = 32
 """The limit for one segment. `count_tails_to_keep` keeps a segment of 16 MB below 20."""
@@ -48,6 +48,7 @@ class Tail(NamedTuple):
     """Empty if the object was lost."""
     recorded_at: int = 0
     """The index of the metadata log at which it was recorded."""
+    written_ms: int = NO_TIMESTAMP
 
     @property
     def end_position(self) -> int:
@@ -74,6 +75,7 @@ class Tail(NamedTuple):
             abort_count=self.abort_count,
             crossing_aborts=self.crossing_aborts,
             stored_key=self.stored_key,
+            written_ms=self.written_ms,
         )
 
 
@@ -109,6 +111,7 @@ def extend_over_tails(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSe
         size_bytes=tails[-1].end_position,
         max_timestamp=newest.max_timestamp,
         max_timestamp_offset=newest.max_timestamp_offset,
+        written_ms=max(segment.written_ms, tails[-1].written_ms),
         abort_count=sum(tail.abort_count for tail in tails),
         crossing_aborts=tuple(
             abort for tail in tails for abort in tail.crossing_aborts if abort.first_offset < segment.first_offset

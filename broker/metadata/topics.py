@@ -78,7 +78,7 @@ def configs_in_effect(name: str, configs: Mapping[str, str], settings: Settings)
     if settings.fsync == "interval" and (
         name == TRANSACTIONS_TOPIC or (name == SCHEMAS_TOPIC and settings.schema_registry)
     ):
-        return {"flush.messages": "1", **configs}
+        return {**configs, "flush.messages": "1"}
     return configs
 
 

@@ -15,5 +15,6 @@ segment. ``store_options`` chooses between the settings and the cloud's variable
 - ``downloads`` gets and verifies the parts of an object. ``reads`` serves consumers from the ``cache``.
 - ``snapshots`` stores the metadata for a restore, as ``snapshot_objects`` with their ``lineage``.
   ``rewrites`` keeps compacted partitions restorable, and ``stale_partitions`` handles those that fall behind.
+  ``offset_cuts`` keeps its committed offsets from being newer than its records.
   ``old_folders`` says when the folder that was restored can go.
 """

@@ -18,6 +18,7 @@ from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.health import Health
 from walrusmq.broker.object_store.local_retention import LocalRetention
+from walrusmq.broker.object_store.offset_cuts import OffsetCuts, TransactionShards
 from walrusmq.broker.object_store.old_folders import OldFolders
 from walrusmq.broker.object_store.reads import StoredReads
 from walrusmq.broker.object_store.repairs import RETRY_S, Repairs
@@ -32,6 +33,7 @@ from walrusmq.runtime.system import system
 from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
+    from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.segment import PartitionKey
@@ -53,7 +55,13 @@ class ObjectStore:
     """
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, partitions: PartitionServices, bucket: Bucket | None
+        self,
+        parts: NodeParts,
+        store: SegmentStore,
+        partitions: PartitionServices,
+        cluster: Cluster,
+        transaction_shards: TransactionShards,
+        bucket: Bucket | None,
     ) -> None:
         """``bucket`` replaces the configured store, in tests."""
         settings = parts.settings
@@ -95,7 +103,15 @@ class ObjectStore:
         self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
         self._scans = Scans(parts, self._uploads.found, self.backlog.found)
 
-        self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders, rewrites)
+        self._cuts = OffsetCuts(
+            parts,
+            cluster=cluster,
+            transaction_shards=transaction_shards,
+            led=partitions.led,
+            backlog=self.backlog,
+            rewrites=rewrites,
+        )
+        self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders, rewrites, self._cuts)
         self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.find_unprotected_keys)
 
         # The image calls these in order. `Rewrites` comes first, because `Uploads` asks it about the changed segment.
@@ -148,6 +164,7 @@ class ObjectStore:
         self.health.forget_rejections()
         self._uploads.retry_now()
         await self._periodic_snapshots.end()
+        await self._cuts.forget()
 
     def resume(self) -> None:
         """Run what `pause` suspends."""
@@ -196,6 +213,7 @@ class ObjectStore:
 
         await self._tasks.end()
         await self._periodic_snapshots.end()
+        await self._cuts.forget()
 
         workers = self._scans, self._tails, self._uploads, self._retention, self._repairs, self._old_folders
         for part in (*workers, self.backlog, self._reads, self._downloads, self.claim, self.cache):

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.tails import Tails
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.log.open_log import OpenLog
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import PartitionKey
 
@@ -54,6 +55,9 @@ SEALS_AT_ONCE = 50
 TAILS_AT_ONCE = 128
 """How many tails a last upload queues. With more, they would take the time of its snapshot."""
 OPERATION = "keep up"  # in reports, this follows "the object store can't"
+
+DueRecords = dict["Partition", tuple["OpenLog", int]]
+"""Each partition's open log, and the position up to which it has to be stored."""
 
 
 class Backlog:
@@ -258,6 +262,26 @@ class Backlog:
                 sealing += 1
                 self._seal_now(partition)
         return [f"{partition.topic}-{partition.index}" for partition in behind]
+
+    async def acknowledged(self) -> DueRecords:
+        """What the open segments have acknowledged by now, for `store_soon`."""
+        return {
+            partition: (partition.log, partition.high_position)
+            async for partition in self._parts.slicer.each(self._led)
+            if self._is_stored(partition)
+        }
+
+    async def store_soon(self, due: DueRecords) -> DueRecords:
+        """Start the tails and seals for these records. Returns those that are neither in a tail nor sealed yet."""
+        left = {}
+        async for partition, (log, position) in self._parts.slicer.each(due.items()):
+            if partition.log is log and self._is_behind(partition, position, inf):
+                left[partition] = log, position
+                if not self._needs_seal(partition):
+                    self._tails.store_soon(partition)
+                elif partition.is_open:
+                    self._rollovers.begin(partition, RolloverReason.AGE)
+        return left
 
     async def find_unrestorable(self) -> list[str]:
         """The partitions whose open segments have records that no snapshot names, even if not yet acknowledged."""

@@ -52,14 +52,16 @@ NO_BUCKET = "NoSuchBucket|ContainerNotFound"
 ARCHIVED = "InvalidObjectState|BlobArchived"
 REFUSED = r"PermissionDenied|\b403 Forbidden"
 """obstore gives the errors of a listing no type of their own."""
-THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
+THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy|Throttl(ing|ed)(Exception)?\b"
 REJECTED = (
     r"status code: (4(?!08|09|29)[0-9]{2}|507) |redirect without LOCATION|Invalid(Certificate|Message)"
     r"|No space left|Read-only file system|Permission denied|[Qq]uota exceeded"
 )
 """Any 4xx but a timeout, a conflict and throttling; a wrong region or endpoint; and a full or read-only store."""
-IDLE_UPLOAD = "RequestTimeout"
-"""S3's code for an upload that has stalled. It comes with the status 400."""
+PASSING = "RequestTimeout|BadDigest|ExpiredToken"
+"""The codes that S3 sends with the status 400, although a retry may work. AWS's own clients retry them."""
+CONFLICT = r"\b(ConditionalRequestConflict|OperationAborted)\b"
+"""S3 has stored nothing, because another write was under way. obstore takes any 409 for an existing object."""
 NO_CONDITIONS = r"NotImplemented|\b501 Not|not (yet )?(supported|implemented)|Operation not permitted"
 """The errors of a store without conditional writes. For a local folder, such writes need hard links."""
 CAUSE = r'message: "([^"]*)"|error: "(failed to lookup[^"]*)"|(Invalid(?:Certificate|Message)\(\s*\w+)'
@@ -192,6 +194,8 @@ class _Obstore:
         self._folder = system.folder_of_url(self._url) if url.startswith("file://") else None
         self._thread = Background("walrus-bucket")
         self._store: Any = None
+        self._seen_folders: set[str] = set()
+        """The folders right below a ``file://`` URL that this node has written in."""
 
         given = [
             secret.text for secret in (settings.remote_storage_access_key, settings.remote_storage_secret_key) if secret
@@ -242,7 +246,9 @@ class _Obstore:
         async with self._write(key, TIMEOUT_S) as store:
             try:
                 await store.put_async(key, data, mode="create")
-            except AlreadyExistsError:
+            except AlreadyExistsError as error:
+                if re.search(CONFLICT, str(error)):
+                    raise
                 return False
             except Exception as error:
                 if not re.search(NO_CONDITIONS, str(error)):
@@ -273,8 +279,13 @@ class _Obstore:
             ]
 
     async def folders(self) -> Sequence[str]:
-        async with self._call("") as store:
-            return sorted((await store.list_with_delimiter_async())["common_prefixes"])
+        try:
+            async with self._call("") as store:
+                return sorted((await store.list_with_delimiter_async())["common_prefixes"])
+        except ObjectMissing:
+            if self._folder is None:
+                raise
+            return []  # the first write makes the folder
 
     async def close(self) -> None:
         await self._thread.stop()
@@ -282,12 +293,26 @@ class _Obstore:
     @asynccontextmanager
     async def _write(self, key: str, timeout_s: float | None) -> AsyncIterator[Any]:
         try:
+            if self._folder is not None:
+                await self._prepare_folder(self._folder, key)
             async with self._call(key, timeout_s) as store:
-                if self._folder is not None:
-                    await self._thread.run(partial(_close_folders_of, self._folder, key))
+                if self._folder is not None and os.path.dirname(key).endswith(f"/{SNAPSHOTS}"):
+                    await self._thread.run(partial(_make_private, f"{self._folder}/{os.path.dirname(key)}"))
                 yield store
         except ObjectMissing:
             raise Rejected(f'{self._url} answers a write with "not found": check the bucket and endpoint') from None
+
+    async def _prepare_folder(self, root: str, key: str) -> None:
+        """Make the folders for a first write, but none that has vanished: its share may have been unmounted."""
+        top = key.rpartition("/")[0].partition("/")[0]
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                await self._thread.run(partial(_make_folder, root, top, is_known=top in self._seen_folders))
+        except TimeoutError:
+            raise StoreError(f"{self._url} doesn't answer in time") from None
+        except OSError as error:
+            raise Rejected(f"the folder {root} can't be used: {error.strerror or error}") from None
+        self._seen_folders.add(top)
 
     @asynccontextmanager
     async def _call(self, key: str, timeout_s: float | None = TIMEOUT_S) -> AsyncIterator[Any]:
@@ -312,10 +337,7 @@ class _Obstore:
         from obstore.store import LocalStore
 
         if self._folder is not None:
-            try:
-                os.makedirs(self._folder, CLOSED_MODE, exist_ok=True)
-            except OSError as error:
-                raise ValueError(f"the folder {self._folder} can't be made: {error.strerror}") from None
+            os.stat(self._folder)  # a missing folder has no objects
             return LocalStore(self._folder, automatic_cleanup=False)
 
         return open_cloud_store(self._url, self._settings)
@@ -343,16 +365,19 @@ def _kind_of(error: Exception) -> type[StoreError]:
         return Throttled
 
     is_rejected = isinstance(error, UnauthenticatedError) or re.search(REJECTED, str(error))
-    return Rejected if is_rejected and IDLE_UPLOAD not in str(error) else StoreError
+    return Rejected if is_rejected and not re.search(PASSING, str(error)) else StoreError
 
 
-def _close_folders_of(root: str, key: str) -> None:
-    """Make a new cluster's folder closed to others. A user may have made the store's own folder, and left it open."""
-    top, slash, _ = key.partition("/")
-    if slash:
-        OsFiles().mkdir(f"{root}/{top}", CLOSED_MODE)
-    if os.path.dirname(key).endswith(f"/{SNAPSHOTS}"):
-        _make_private(f"{root}/{os.path.dirname(key)}")
+def _make_folder(root: str, top: str, *, is_known: bool) -> None:
+    if os.path.isdir(folder := os.path.join(root, top)):
+        return
+    if is_known:
+        raise OSError(f"{folder} has vanished. Is its disk or share mounted?")
+    if (mount := system.missing_mount(root)) is not None:
+        raise OSError(f"{mount} isn't mounted")
+
+    for missing in (root, folder):  # a user may have made the root, and left it open
+        os.makedirs(missing, CLOSED_MODE, exist_ok=True)
 
 
 def _make_private(folder: str) -> None:

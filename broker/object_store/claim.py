@@ -212,6 +212,12 @@ class Claim:
         url = self._parts.settings.remote_storage_url
         slicer = self._parts.slicer
 
+        if str(url).startswith("file://") and folder not in await self._bucket.folders():
+            raise Rejected(
+                f"{url} lacks this cluster's folder, {folder}. Is its disk or share mounted? If it is, and the folder "
+                "is lost for good, create it, and the nodes store their segments again"
+            )
+
         has_objects = False
         async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
             for listed in some:

@@ -120,10 +120,10 @@ def is_table(head: Buffer) -> bool:
     return bytes(head[: len(_KIND)]) == _KIND
 
 
-def table_head(data: Buffer) -> tuple[int, int] | None:
-    """The first offset and the size of the segment that a table belongs to. None if it is corrupt."""
+def table_head(data: Buffer) -> tuple[int, int, int] | None:
+    """The first offset, the size and `written_ms` of the segment that a table belongs to. None if it is corrupt."""
     payload = unwrap(_KIND, _VERSION, data)
-    return None if payload is None else _HEAD.unpack_from(payload)[:2]
+    return None if payload is None else _HEAD.unpack_from(payload)[:3]
 
 
 class LogBlocks:
@@ -156,7 +156,8 @@ class LogBlocks:
         """Read and verify the log's next block, and add it to the table. Raises CorruptLog, OSError."""
         files = self._files
         table = self.table
-        table.written_ms = files.modified_ms(self._path)
+        written_ms = self._segment.written_ms
+        table.written_ms = written_ms if written_ms >= 0 else files.modified_ms(self._path)
 
         fd = files.open(self._path)
         try:

@@ -1,7 +1,8 @@
 """Stores snapshots of the metadata in the object store, for restores. The controller does this at intervals.
 
 It first seals the segments with committed offsets, so that they are uploaded. It then copies each partition's list of
-segments (its *chain*). Each chain is consistent in itself, but the chains may be from different moments.
+segments (its *chain*). Each chain is consistent in itself, but the chains may be from different moments. Only the
+committed offsets are never newer than the records: see ``offset_cuts``.
 
 A compacted partition is copied as ``rewrites`` describes. If its uploads are behind, the snapshot waits for a while,
 and then lists it among its ``stale_partitions``.
@@ -55,6 +56,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.object_store.offset_cuts import Cut, OffsetCuts
     from walrusmq.broker.object_store.old_folders import OldFolders
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.segment import PartitionKey
@@ -93,6 +95,8 @@ class _Copy:
     newest_tail: int = 0
     stale: list[PartitionKey] = field(default_factory=list)
     unrestorable: set[PartitionKey] = field(default_factory=set)
+    held_back: list[PartitionKey] = field(default_factory=list)
+    """The partitions of ``__consumer_offsets`` that must stay as the previous snapshot has them."""
 
 
 class Snapshots:
@@ -111,6 +115,7 @@ class Snapshots:
         health: Health,
         old_folders: OldFolders,
         rewrites: Rewrites,
+        cuts: OffsetCuts,
     ) -> None:
         self._parts = parts
         self._image = parts.image
@@ -120,6 +125,7 @@ class Snapshots:
         self._claim = claim
         self._health = health
         self._rewrites = rewrites
+        self._cuts = cuts
 
         self._stale: Sequence[StalePartition] = ()
         """The stale partitions of the snapshot `_described`, oldest first."""
@@ -198,6 +204,7 @@ class Snapshots:
         now_ms = self._parts.clock.now_ms()
         if not (self._is_controller and self._interval_ms):
             self._resign()
+            await self._cuts.forget()
             return
 
         self._watch_stale()
@@ -252,6 +259,9 @@ class Snapshots:
         if topic is None or stale.partition >= len(topic.partitions):
             return True
 
+        if topic.name == OFFSETS_TOPIC and self._cuts.is_pending:
+            return False
+
         key = topic.id, stale.partition
         is_unsealed = self._is_unsealed(key, topic.partitions[stale.partition])
         return not is_unsealed and self._is_stored_up_to(key, stale.end_offset)
@@ -284,7 +294,7 @@ class Snapshots:
 
         async with self._taking:
             kept = await snapshots_in(self._bucket, await self._claim.folder())
-            await self._store_snapshot(kept, self._parts.clock.now_ms(), wait_s=0, unstored=unstored, is_final=is_final)
+            await self._store_snapshot(kept, self._parts.clock.now_ms(), None, unstored=unstored, is_final=is_final)
             return self._stale
 
     async def amend_newest(self, unstored: Sequence[str]) -> None:
@@ -343,17 +353,26 @@ class Snapshots:
         self,
         kept: list[SnapshotName],
         taken_ms: int,
-        wait_s: float,
+        wait_s: float | None,
         *,
         unstored: Sequence[str] = (),
         is_final: bool = False,
     ) -> SnapshotName:
-        """Store a snapshot, and read it back, because older ones will be deleted in its favour. Raises KafkaError."""
+        """Store a snapshot, and read it back, because older ones will be deleted in its favour. Raises KafkaError.
+
+        ``wait_s`` is None at a stop, which has done its own waiting.
+        """
         slicer = self._parts.slicer
         try:
-            due_offsets = await self._await_uploads(wait_s)
-            copied = await slicer.run(self._copy_image(due_offsets))
-            stale = await self._settle_stale(copied, kept, taken_ms)
+            due_offsets = await self._await_uploads(wait_s or 0)
+            has_all_records = is_final and all(name.startswith(OFFSETS_TOPIC) for name in unstored)
+            cut = None
+            if self._cuts.are_needed and not has_all_records:
+                cut = {} if wait_s is None else await self._cuts.newest_ready(wait_s) or {}
+
+            copied = await slicer.run(self._copy_image(due_offsets, cut))
+            # While the cluster goes on, the stop of one node isn't expected to bring newer offsets.
+            stale = await self._settle_stale(copied, kept, taken_ms, expects_offsets=is_final or wait_s is not None)
 
             image = copied.image
             folder = await self._claim.confirm(image.applied_index)
@@ -452,8 +471,11 @@ class Snapshots:
                 await asyncio.sleep(POLL_S)
         return offsets
 
-    def _copy_image(self, due_offsets: dict[PartitionKey, int]) -> Steps[_Copy]:
-        """Copy the metadata just deeply enough to save it while further commands are applied."""
+    def _copy_image(self, due_offsets: dict[PartitionKey, int], cut: Cut | None) -> Steps[_Copy]:
+        """Copy the metadata just deeply enough to save it while further commands are applied.
+
+        With a ``cut``, the committed offsets come from there.
+        """
         image = copy.copy(self._image)
         for owner in (image, *(_copy_attribute(image, name) for name in ("acls", "users"))):
             for name, value in vars(owner).items():
@@ -465,12 +487,16 @@ class Snapshots:
             partitions = []
             for index, partition in enumerate(topic.partitions):
                 key = topic.id, index
-                if not self._rewrites.is_restorable(key):
-                    copied.unrestorable.add(key)
-                if self._is_unsealed(key, partition) or not self._is_stored_up_to(key, due_offsets.get(key, 0)):
+                if cut is not None and topic.name == OFFSETS_TOPIC and key not in cut:
+                    copied.held_back.append(key)
+                elif self._is_unsealed(key, partition) or not self._is_stored_up_to(key, due_offsets.get(key, 0)):
                     copied.stale.append(key)
 
-                self._chains[key] = replace(partition, sealed=self._rewrites.restorable_segments(key, partition))
+                if cut is not None and key in cut:
+                    self._chains[key] = cut[key]
+                else:
+                    self._chains[key] = replace(partition, sealed=self._rewrites.restorable_segments(key, partition))
+                    copied.unrestorable.update(() if self._rewrites.is_restorable(key) else [key])
                 partitions.append(self._chains[key])
                 for tail in of_segment(partition.tails, partition.open.id):
                     copied.newest_tail = max(copied.newest_tail, tail.recorded_at)
@@ -481,13 +507,22 @@ class Snapshots:
         image.applied_index = self._image.applied_index
         return copied
 
-    async def _settle_stale(self, copied: _Copy, kept: list[SnapshotName], taken_ms: int) -> list[StalePartition]:
-        """Take the unrestorable partitions from the previous snapshot. Returns all stale ones, oldest first."""
-        if not copied.stale:
+    async def _settle_stale(
+        self, copied: _Copy, kept: list[SnapshotName], taken_ms: int, *, expects_offsets: bool
+    ) -> list[StalePartition]:
+        """Take some partitions from the previous snapshot. Returns all stale ones, oldest first."""
+        if not (copied.stale or copied.held_back):
             return []
 
         previous = await self._previous(kept, taken_ms)
         stale = []
+        async for topic_id, index in self._parts.slicer.each(copied.held_back):
+            topic = copied.image.topics[topic_id]
+            stored = previous.as_it_was(topic, index)
+            if expects_offsets and stored.open.first_offset < topic.partitions[index].open.first_offset:
+                stale.append(previous.describe(topic, index, stored))
+            topic.partitions[index] = self._chains[topic_id, index] = stored
+
         async for topic_id, index in self._parts.slicer.each(copied.stale):
             topic = copied.image.topics[topic_id]
             present = topic.partitions[index]
@@ -526,7 +561,7 @@ class Snapshots:
                 left.pop(hash(key), None)
 
         # Read `_chains` before listing the store. A snapshot that finishes in between is then seen at least once.
-        async for some in slicer.each(_keys_of(list(self._chains.values()))):
+        async for some in slicer.each(_keys_of([*self._chains.values(), *self._cuts.partitions])):
             for key in some:
                 left.pop(hash(key), None)
 

@@ -36,6 +36,14 @@ class PreviousSnapshot:
         earlier = self.partition(topic, index)
         if earlier is None or _has_only_grown(earlier, present):
             return present
+        return self.as_it_was(topic, index)
+
+    def as_it_was(self, topic: TopicImage, index: int) -> PartitionImage:
+        """A partition without anything that it has gained since this snapshot."""
+        present = topic.partitions[index]
+        if (earlier := self.partition(topic, index)) is None:
+            opened = replace(present.open, first_offset=present.log_start_offset, transactions=())
+            return replace(present, sealed=[], tails=(), open=opened)
 
         # Records that were deleted since then stay deleted.
         earlier = replace(earlier, sealed=earlier.sealed[:])

@@ -96,6 +96,7 @@ def describe_tail(files: Files, log: OpenLog, place: LogPlace, before: Tail | No
         abort_count=transactions.abort_count,
         crossing_aborts=tuple(transactions.crossing),
         transactions=transactions.still_open(),
+        written_ms=log.last_write_ms(),
     )
 
 

@@ -57,7 +57,7 @@ class Turns:
         image = self._image
         for _ in range(MAX_ATTEMPTS):
             lineage = image.store_lineage
-            stored = await self._list_turns(folder)
+            stored = await _list_turns(self._bucket, folder)
             newest = max(stored, default=0)
 
             if newest > lineage.turn:
@@ -67,7 +67,7 @@ class Turns:
             elif newest < lineage.turn:  # the turn is recorded, and its object isn't written yet or was deleted
                 if await self._bucket.create(_key(folder, lineage.turn), lineage.writer.encode()):
                     # a clone may have taken later turns, and deleted this one as old
-                    stored = await self._list_turns(folder)
+                    stored = await _list_turns(self._bucket, folder)
                 is_own = max(stored, default=0) <= lineage.turn and await self._is_by(
                     folder, lineage.turn, lineage.writer
                 )
@@ -118,10 +118,20 @@ class Turns:
                 raise
             return False
 
-    async def _list_turns(self, folder: str) -> list[int]:
-        listing = self._bucket.list(f"{folder}/{TURNS}")
-        names = [listed.key.rpartition("/")[2] async for some in listing for listed in some]
-        return [int(name) for name in names if name.isascii() and name.isdigit() and len(name) <= MAX_INDEX_DIGITS]
+
+async def _list_turns(bucket: Bucket, folder: str) -> list[int]:
+    names = [listed.key.rpartition("/")[2] async for some in bucket.list(f"{folder}/{TURNS}") for listed in some]
+    return [int(name) for name in names if name.isascii() and name.isdigit() and len(name) <= MAX_INDEX_DIGITS]
+
+
+async def newest_writer(bucket: Bucket, folder: str) -> str | None:
+    """The name in a folder's newest turn. Empty if it has no turn, and None if that can't be read."""
+    if not (turns := await _list_turns(bucket, folder)):
+        return ""
+    try:
+        return bytes(await bucket.get(_key(folder, max(turns)))).decode(errors="replace")
+    except ObjectMissing:
+        return None
 
 
 def trial_key(folder: str) -> str:

@@ -149,8 +149,7 @@ class Retention:
         start = await find_retention_start(
             times.sealed + stopped if stopped else times.sealed,
             now_ms,
-            config.retention_ms,
-            config.retention_bytes,
+            config,
             0 if stopped else log.position,
             partition.log_start_offset,
             times.written_ms,
@@ -175,7 +174,7 @@ class Retention:
         if stopped and partition.is_all_deleted:
             self._rollovers.retry_now(partition)
 
-        # records may arrive already expired: seal them now, and the next check drops them, as in Kafka
+        # seal an open segment whose records have all expired, so that the next check drops them
         limits_ms = config.retention_ms, config.local_retention_ms if config.relies_on_store else -1
         retention_ms = min((limit_ms for limit_ms in limits_ms if limit_ms >= 0), default=-1)
         if partition.is_open and (

@@ -450,4 +450,5 @@ def rollover_command(
         abort_count=sealed.abort_count,
         crossing_aborts=command_aborts(sealed.crossing_aborts),
         open_transactions=command_transactions(still_open),
+        written_ms=sealed.written_ms,
     )

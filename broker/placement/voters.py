@@ -6,7 +6,7 @@ a third one joins. Among the sets of that size, one that keeps a majority withou
 
 Voters shrink only if those that are left then survive more failures. Two nodes that run don't, with one voter. Nor do
 four with three voters, unless that lets them survive the loss of any rack. So if an even number of nodes is present, a
-missing node has the odd vote, as a *reserve*: once it returns, it counts towards the majority at once.
+missing voter keeps the odd vote, as a *reserve*: once it returns, it counts towards the majority at once.
 """
 
 from __future__ import annotations
@@ -58,8 +58,8 @@ def next_change(
     chosen = voters & {controller}
     target = layout.extend(chosen, present, _voter_count(len(chosen) + len(present)))
 
-    # With a silent voter, a new vote for an absent node would put two votes out of reach.
-    may_add_absent = not (others - lost) & silent or len(voters) == 2
+    # A vote for an absent node may not raise the majority. With a silent voter, it would put two votes out of reach.
+    may_add_absent = len(voters) == 2 or not (len(voters) % 2 or (others - lost) & silent)
     reserves = [*sorted(others & lost), *sorted(absent & members.learners - able if may_add_absent else ())]
     target = _with_reserve(target, [*chosen, *present], reserves, layout)
 

@@ -435,12 +435,7 @@ class Failover:
         now_ms = self._parts.clock.now_ms()
         old_start = partition.log_start_offset
         chain = [*partition.sealed, sealed]
-        start = (
-            await find_retention_start(
-                chain, now_ms, config.retention_ms, config.retention_bytes, 0, old_start, written_ms
-            )
-            or 0
-        )
+        start = await find_retention_start(chain, now_ms, config, 0, old_start, written_ms) or 0
 
         is_due = start > old_start or (len(chain) > 1 and start >= chain[0].end_offset)
         if is_due and self._image.supports(Feature.DISCARDS):

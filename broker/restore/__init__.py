@@ -8,5 +8,6 @@ and ``check`` only reports it.
 - ``staleness`` tells which partitions are older than their snapshot.
 - ``retrying_bucket`` retries requests while the store throttles or fails.
 - ``new_image`` adapts the snapshot's metadata to the new cluster, and ``old_defaults`` preserves topic settings.
+  ``used_offsets`` skips the offsets that lost records may have had.
 - ``first_batches`` builds the records that abort open transactions, lower committed offsets, and empty the groups.
 """

@@ -77,7 +77,7 @@ async def check_store(url: RestoreUrl, settings: Settings) -> CheckResult:
         await sources.read()
         source = await sources.load(sources.choose(url, settings.ignored_folders))
         survey = Survey(source, downloads, slicer, reads_all=True)
-        await survey.run(sources, url)
+        await survey.run(sources)
         return await _check_old_folder(survey, sources, downloads, slicer)
     finally:
         await downloads.stop()

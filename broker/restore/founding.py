@@ -25,6 +25,7 @@ from walrusmq.broker.restore.old_defaults import keep_cluster_values, keep_defau
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources, utc
 from walrusmq.broker.restore.survey import Survey
+from walrusmq.broker.restore.used_offsets import skip_used_offsets
 from walrusmq.broker.security.lost_protections import check_restored
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
@@ -89,7 +90,7 @@ async def restore(
             opened.push_async_callback(downloads.stop)
 
             if url.root.startswith("file://") and not files.exists(system.folder_of_url(url.root)):
-                raise NotRestorable("there is no such folder")  # any request would create the folder
+                raise NotRestorable("there is no such folder")
             survey = await _survey(parts, url, downloads, RetryingBucket(own_bucket) if other_url else None)
             plan = _adopt(survey, parts, founder, url, other_url)
         except (NotRestorable, KafkaError) as error:
@@ -131,7 +132,7 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
         )
 
     survey = Survey(await sources.load(names), downloads, parts.slicer, reads_all=False)
-    await survey.run(sources, url)
+    await survey.run(sources)
     if (unreadable := [loss for loss in survey.missing if loss.is_unreadable]) and not url.name:
         raise NotRestorable(
             f"segments are missing or damaged ({len(unreadable)}), such as {unreadable[0]}. To restore without "
@@ -177,6 +178,9 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
         plan.changes[index] = [*groups.remove_members(now_ms), *lowered]
         plan.pending[index] = groups.pending.producer_ids
         plan.lowered_offsets += len(lowered)
+
+    if skipping := skip_used_offsets(image, survey.ends, now_ms - name.taken_ms, survey.has_ended):
+        plan.warnings.append(f"partitions that go on after a gap, since lost records may have used offsets: {skipping}")
     return plan
 
 

@@ -115,6 +115,7 @@ async def describe(
         crossing_aborts=tuple(transactions.crossing),
         stored_key=unnamed.key,
         epochs=tuple(spans) if unnamed.generation and len(spans) > 1 else (),
+        written_ms=head[2],
     )
     return segment, transactions.still_open()
 
@@ -132,6 +133,7 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unreferen
             crossing_aborts=old.crossing_aborts,
             abort_count=len((await downloads.table(found)).aborts),
             epochs=old.epochs,
+            written_ms=found.written_ms if old.written_ms < 0 else old.written_ms,
         )
 
     await downloads.verify(new)

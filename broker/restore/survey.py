@@ -18,11 +18,11 @@ from walrusmq.broker.object_store.bucket import StoreError, Throttled
 from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import in_words
-from walrusmq.broker.restore import later_segments, new_image, staleness
+from walrusmq.broker.object_store.turns import newest_writer
+from walrusmq.broker.restore import later_segments, new_image, staleness, used_offsets
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import seal_at_tails, use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
-from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing.clocks import is_ahead, is_dated
@@ -97,21 +97,25 @@ class Survey:
         """The partitions whose later segments may have lost tombstones to compaction."""
         self.last_upload = -1
         """The index of the metadata log at which the newest upload began. The survey may have missed later ones."""
+        self.ends = used_offsets.known_ends(source.image)
+        self._is_from_last_stop = False
+        """Whether the snapshot is from a stop of the whole cluster, which doesn't seem to have run since."""
         self._dropped: Collection[bytes] = ()
         """The ids of the internal topics that are never restored."""
 
-    async def run(self, sources: Sources, url: RestoreUrl) -> None:
+    async def run(self, sources: Sources) -> None:
         """Fit the image to what the store holds, note what is missing, and load the groups. Raises StoreError."""
         image = self._image
         self._dropped = new_image.drop_transactions(image)
         self.stale = {key: stale for key, stale in self.stale.items() if stale.topic in image.topics_by_name}
         self.last_upload = await self._find_last_upload()
+        self._is_from_last_stop = await self._has_not_run_again(sources)
 
         named = [
             (topic, segment) for topic, _, chain in image.partitions() for segment in chain.sealed if segment.stored_key
         ]
         faults = await self._faults_among(named)
-        await self._add_later({segment.stored_key for _, segment in named}, faults, sources, url)
+        await self._add_later({segment.stored_key for _, segment in named}, faults, sources)
 
         tails = [(topic, tail) for topic, _, chain in image.partitions() for tail in use_tails(chain, faults)]
         faults |= await self._faults_among((topic, tail) for topic, tail in tails if tail.stored_key)
@@ -126,6 +130,23 @@ class Survey:
                 groups = StoredGroups()
                 await groups.load(partition, self._downloads, self._slicer)
                 self.groups.append(groups)
+
+    def has_ended(self, topic: TopicImage, index: int) -> bool:
+        """Whether the old cluster has acknowledged nothing in a partition beyond its offset in `ends`."""
+        is_named = any(name == f"{topic.name}-{index}" or " " in name for name in self.unstored)  # or "any partition"
+        is_behind = is_named or (topic.name, index) in self.stale or not self._is_stored(topic)
+        return self._is_from_last_stop and not is_behind
+
+    def _is_stored(self, topic: TopicImage) -> bool:
+        is_off = self._configs_of(topic).get("remote.storage.enable", "").lower() == "false"
+        return topic.name == OFFSETS_TOPIC or not is_off
+
+    async def _has_not_run_again(self, sources: Sources) -> bool:
+        """Each start of a node takes a turn. Raises StoreError."""
+        name, _, description, _ = self.source
+        if description is None or not description.is_final or name != sources.by_folder[name.folder][-1]:
+            return False
+        return await newest_writer(self._downloads.bucket_at(""), name.folder) in ("", description.writer)
 
     async def _find_last_upload(self) -> int:
         """A result that is too low only makes a later restore ask which cluster is meant. Raises StoreError."""
@@ -173,11 +194,11 @@ class Survey:
             await self._downloads.bucket_at("").size_of(self.source.name.key)
         return error
 
-    async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources, url: RestoreUrl) -> None:
+    async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources) -> None:
         """Add the objects that were uploaded after the snapshot.
 
-        If the user chose an older snapshot, only the segments that were sealed by its time are added. So it is with
-        the committed offsets of any snapshot that the user has named: later ones may be deleted along with their topic.
+        If the user chose an older snapshot, only the segments that were sealed by its time are added. Later committed
+        offsets are never added, because they may be newer than the records.
         """
         image = self._image
         name = self.source.name
@@ -196,7 +217,9 @@ class Survey:
                 await self._repair(partition, own, faults)
 
                 later = [found for found in objects if found.segment_id >= partition.open.id]
-                if not is_newest or (url.name and topic.name == OFFSETS_TOPIC):
+                if topic.name == OFFSETS_TOPIC:
+                    later = []
+                elif not is_newest:
                     is_stale = (topic.name, index) in self.stale
                     later = [found for found in later if is_stale and begun_at(found.key) <= name.log_index]
                 if any(found.modified_ms <= shared_ms for found in later):
@@ -322,9 +345,7 @@ class Survey:
     def _record_missing(
         self, topic: TopicImage, index: int, partition: PartitionImage, faults: dict[str, StoreError]
     ) -> None:
-        configs = self._configs_of(topic)
-        is_stored = topic.name == OFFSETS_TOPIC or configs.get("remote.storage.enable", "").lower() != "false"
-
+        is_stored = self._is_stored(topic)
         for segment in partition.sealed:
             is_unreadable = segment.stored_key in faults
             if is_unreadable or (is_stored and segment.size_bytes and not segment.stored_key):

@@ -446,11 +446,11 @@ class GroupSettings:
     offset_metadata_max_bytes: int = kafkas(
         Integer(0), 4096, "The longest text that a client may store with an offset."
     )
-    offsets_retention_minutes: int = kafkas(
+    offsets_retention_minutes: int | None = kafkas(
         Integer(1),
-        10_080,
+        None,
         "How long committed offsets are kept after the group has lost its last member. If it has members, but none "
-        "of them reads the topic, this time counts from the last commit.",
+        "of them reads the topic, this time counts from the last commit. Unset: they stay as long as their topic.",
         is_changeable=True,
         keeps=more_if_higher,
     )
@@ -470,7 +470,8 @@ class GroupSettings:
         Integer(1 << 20, MAX_INT64),
         536_870_912,
         "The memory for consumer groups and committed offsets. Clients at one address may use at most half of the "
-        "memory that other addresses leave free.",
+        "memory that other addresses leave free. Above 40%, groups that were idle for over a week are removed, the "
+        "oldest first.",
         scope=Scope.NODE,
     )
 

@@ -103,6 +103,8 @@ class Settings(
     answers_acks_1_alone: bool = False
     #: A segment's age, size and retention don't seal it. The test kit does, when the next record arrives.
     seals_only_on_append: bool = False
+    #: Set by a strict test broker: retention goes by the records' timestamps alone, as in Kafka.
+    ages_by_timestamp: bool = False
     #: The file that was read, if any.
     file: str | None = None
     #: The run-time values for all nodes and for this one, by dotted name.
@@ -488,26 +490,12 @@ class Settings(
             self.given_as[name] = given_name
 
     def _refuse_contradictions(self) -> None:
-        self._refuse_flushes_beside_batch()
         listening.refuse_shared_addresses(self)
         missing = missing_codec(self.compression_type)
         if missing is not None:
             raise SettingError(
                 f"compression.type is {self.compression_type} ({self.origin('compression.type')}): {missing}"
             )
-
-    def _refuse_flushes_beside_batch(self) -> None:
-        if self.fsync != "batch" or not self.is_given("fsync"):
-            return
-        for name, would_matter in (
-            ("log.flush.interval.messages", self.log_flush_interval_messages != 1),
-            ("log.flush.interval.ms", True),
-        ):
-            if self.is_given(name) and would_matter:
-                raise SettingError(
-                    f"{name} is {self.text(name)} ({self.origin(name)}) and fsync is batch ({self.origin('fsync')}): "
-                    f"batch syncs before each acknowledgement anyway, so set only one of the two"
-                )
 
 
 def load_for_tool(given: Mapping[str, object], environ: Mapping[str, str], file: str | None = None) -> Settings:

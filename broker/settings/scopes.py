@@ -31,9 +31,9 @@ class Scope(Enum):
     """Each node has its own, and they are compared when a node registers."""
 
 
-def more_if_higher(limit: int) -> list[int]:
-    """The measure of a limit. A negative one means no limit."""
-    return [MAX_INT64 if limit < 0 else limit]
+def more_if_higher(limit: int | None) -> list[int]:
+    """The measure of a limit. None, or a negative one, means no limit."""
+    return [MAX_INT64 if limit is None or limit < 0 else limit]
 
 
 def more_if_true(is_on: bool) -> list[int]:

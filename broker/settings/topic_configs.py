@@ -26,9 +26,6 @@ from walrusmq.broker.settings.value_types import (
 from walrusmq.protocol.errors import InvalidConfig
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig, TimestampType
 
-#: ``flush.messages`` at this value means: sync before each acknowledgement.
-SYNC_EACH_BATCH = 1
-
 #: The attribute of `Settings` that applies if the topic doesn't set the config.
 _ATTRIBUTES = {name: SETTINGS[config.node_config or name].attribute for name, config in TOPIC_CONFIGS.items()}
 #: Kafka lists no default for these, because it takes their defaults from settings such as ``log.retention.hours``.
@@ -150,13 +147,14 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         timestamp_type=TimestampType(values["message.timestamp.type"]),
         timestamp_before_max_ms=values["message.timestamp.before.max.ms"],
         timestamp_after_max_ms=values["message.timestamp.after.max.ms"],
-        durability=_durability(configs, values["flush.messages"], settings),
+        durability=Durability(settings.fsync),
         flush_messages=values["flush.messages"],
         flush_ms=values["flush.ms"],
         file_delete_delay_ms=values["file.delete.delay.ms"],
         codec=CODECS[values["compression.type"]],
         retention_ms=retention_ms,
         retention_bytes=retention_bytes,
+        ages_by_timestamp=settings.ages_by_timestamp,
         compaction=compaction,
         is_only_compacted=COMPACT in policy and DELETE not in policy,
         rotates=values["walrus.rotation"] == "on",
@@ -190,20 +188,6 @@ def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
         if name in values:
             values[name] = stored_type(TOPIC_CONFIGS[name]).parse(text)
     return values
-
-
-def _durability(configs: Mapping[str, str], flush_messages: int, settings: Settings) -> Durability:
-    """Choose when a topic's batches are synced. ``flush.messages`` and ``flush.ms`` may trigger further syncs.
-
-    Explicit values win over defaults, and the topic wins over the node. If Kafka's flush settings are set, only they
-    trigger syncs. ``flush.messages=1`` means that every acknowledged batch is on disk.
-    """
-    is_flushed = "flush.messages" in configs or "flush.ms" in configs
-    if not is_flushed and not settings.is_given("fsync"):
-        is_flushed = settings.is_given("log.flush.interval.messages") or settings.is_given("log.flush.interval.ms")
-    if is_flushed:
-        return Durability.BATCH if flush_messages == SYNC_EACH_BATCH else Durability.NEVER
-    return Durability(settings.fsync)
 
 
 def _segment_bytes(size_bytes: int, retention_bytes: int) -> int:

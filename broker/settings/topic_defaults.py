@@ -256,16 +256,15 @@ class TopicDefaults:
         "flush.messages",
         Integer(1, MAX_INT64),
         MAX_INT64,
-        "Sync the log each time it has gained this many records. If a topic sets flush.messages or flush.ms, the "
-        "node's fsync doesn't apply to it. With flush.messages=1, every acknowledged batch is on disk.",
+        "Unless fsync is batch: also sync the log each time it has gained this many records. With flush.messages=1, "
+        "every acknowledged batch is on disk.",
         scope=Scope.NODE,
     )
     log_flush_interval_ms: int = default_of(
         "flush.ms",
         Integer(0, MAX_INT64),
         MAX_INT64,
-        "Sync the log when its oldest unsynced record is this many milliseconds old. If a topic sets flush.ms or "
-        "flush.messages, the node's fsync doesn't apply to it.",
+        "Unless fsync is batch: also sync the log when its oldest unsynced record is this many milliseconds old.",
         scope=Scope.NODE,
     )
 

@@ -150,6 +150,8 @@ class LastUpload:
         self._coordinators = coordinators
         self._tasks = Tasks(logger)
 
+        self.is_incomplete = False
+        """Whether `finish` has left something out of the store."""
         self._until_s = 0.0
         self._paused_until_s = 0.0
         self._may_be_marked = False
@@ -191,6 +193,12 @@ class LastUpload:
         finally:
             self._parts.lifecycle.is_in_last_upload = False
 
+    async def wait_for_majority(self, limit_s: float) -> None:
+        """Give a lost majority some time to return, since nothing can be stored without it."""
+        with suppress(TimeoutError):
+            async with self._parts.awake.timeout(min(limit_s, NO_PROGRESS_S)):
+                await self._wait_for_change(Scope.NO_MAJORITY)
+
     async def finish(self, limit_s: float) -> None:
         """Pause for good, upload unless that is over, and log what is missing. The node must be shutting down."""
         until_s = self._now_s() + limit_s
@@ -199,6 +207,7 @@ class LastUpload:
             await self.run(until_s - self._now_s())
 
         missing = await self._find_unrestorable() if self._missing is None else self._missing
+        self.is_incomplete = bool(missing) or self._missing is None
         if self._missing is None:
             logger.warning(
                 "this node stops without a last snapshot in the object store: %s. A restore would lack the latest "
@@ -442,12 +451,12 @@ class LastUpload:
         return await self._take_step(request)
 
     async def _take_step(self, request: LastUploadRequest) -> LastUploadResponse:
+        is_uploading = request.step in (Step.CATCH_UP, Step.UPLOAD) and self._missing is None
+        self._parts.lifecycle.is_in_last_upload = is_uploading and self.scope is Scope.CLUSTER
         if request.step == Step.CATCH_UP:
             await self._store.hurry_sealed()
             return self._report(Unstored())
 
-        is_uploading = request.step == Step.UPLOAD and self._missing is None
-        self._parts.lifecycle.is_in_last_upload = is_uploading and self.scope is Scope.CLUSTER
         if request.step == Step.END:
             return LastUploadResponse()
 

@@ -202,6 +202,8 @@ class Stop:
             if not (self._uploads_last and self.last_upload().is_due_for_cluster):
                 return
             await self.last_upload().run(budget.preparation_s)  # if a majority returns, the moves go on
+            if not self.last_upload().is_over:
+                await self.last_upload().wait_for_majority(max(0, budget.drain_s))
 
     async def shut_down(self) -> bool:
         """Steps 5 to 8. Returns False if they aren't over in time. They then go on, and a further call waits again."""

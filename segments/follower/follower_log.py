@@ -281,6 +281,7 @@ class FollowerLog:
             self._fail(f"got {corruption}", CorruptAppend)
             return
 
+        log.written_ms = now_ms
         self._sync_as_configured()
         if log.position - log.checkpoint_position >= CHECKPOINT_INTERVAL_BYTES:
             begin_checkpoint(self._resources, log, producers, self.config, now_ms, self._when_synced_to)

@@ -309,6 +309,7 @@ class Partition(ReadablePartition):
         log = self.log
         base_offset = log.end_offset
         log.advance(size, entries, max_timestamp)
+        log.written_ms = now_ms
         log.indexes.offsets.add_bytes(batch)
         end_offset = log.end_offset
 

@@ -12,7 +12,7 @@ from walrusmq.protocol.errors import (
     KafkaStorageError,
 )
 from walrusmq.protocol.records.scan import CorruptLog
-from walrusmq.runtime.timing.clocks import is_dated
+from walrusmq.segments.chain import newest_ms
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.reads.lookups import first_in_chain, first_in_log
@@ -123,17 +123,16 @@ def open_written_ms(partition: Partition) -> int | None:
 
 
 def is_open_past(partition: Partition, timestamp: int) -> bool:
-    """Whether the open segment has records, and all of them are older than `timestamp` (ms).
-
-    For records without timestamps, or with one from the future, the file's modification time counts. Raises OSError.
-    """
+    """Whether the open segment has records, and its `newest_ms` is before `timestamp` (ms). Raises OSError."""
     log = partition.log
-    if log.end_offset == log.segment.first_offset:
+    now_ms = partition.resources.clock.now_ms()
+    if log.end_offset == log.segment.first_offset or timestamp <= log.indexes.max_timestamp <= now_ms:
         return False
-    newest_ms: int | None = log.indexes.max_timestamp
-    if not is_dated(log.indexes.max_timestamp, partition.resources.clock.now_ms()):
-        newest_ms = open_written_ms(partition)
-    return newest_ms is not None and newest_ms < timestamp
+
+    written_ms = NO_TIMESTAMP if partition.config.ages_by_timestamp else log.last_write_ms()
+    if (time_ms := newest_ms(log.indexes.max_timestamp, written_ms, now_ms)) is None:
+        time_ms = open_written_ms(partition)
+    return time_ms is not None and time_ms < timestamp
 
 
 async def _search_remote(

@@ -244,6 +244,7 @@ def _metadata(log: OpenLog, max_timestamp_offset: int) -> SealedSegment:
         holders=segment.members,
         abort_count=log.transactions.abort_count,
         crossing_aborts=tuple(log.transactions.crossing),
+        written_ms=log.last_write_ms(),
     )
 
 

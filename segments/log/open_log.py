@@ -68,6 +68,7 @@ class OpenLog:
         "unsynced_unused",
         "unused_offsets",
         "unwritten_producers",
+        "written_ms",
     )
 
     def __init__(self, segment: OpenSegment, folder: PartitionFolder, file: LogFile, files: Files) -> None:
@@ -113,6 +114,8 @@ class OpenLog:
         """Whether anything has found corruption before `position`. A failover then can't rely on this log."""
         self.started_ms = -1
         """When the first batch came; -1 while there is none."""
+        self.written_ms = NO_TIMESTAMP
+        """When the last batch came, if that was since this log was opened."""
 
         self.folders_to_sync: tuple[str, ...] = ()
         """Folders whose entries must be on disk before any batch counts as synced."""
@@ -160,6 +163,15 @@ class OpenLog:
         """
         if offset > self.end_offset:
             self.end_offset = self.synced_offset = self.flush_offset = self.plain_offset = offset
+
+    def last_write_ms(self) -> int:
+        """When the last batch was written. NO_TIMESTAMP if there is none, or the file can't tell."""
+        if self.written_ms >= 0 or not self.position:
+            return self.written_ms
+        try:
+            return self._files.modified_ms(self.file.path)
+        except OSError:
+            return NO_TIMESTAMP
 
     def place(self) -> LogPlace:
         """Describe the offsets and the epoch that `scan_log` should expect in this log."""

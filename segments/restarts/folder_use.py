@@ -11,6 +11,7 @@ import logging
 from walrusmq.runtime.disk.files import CLOSED_MODE, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED, read_whole, write_whole
 from walrusmq.segments.log.checkpoint import CLEAN_SHUTDOWN_FILE
+from walrusmq.segments.restarts.progress import Progress
 from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict, judge
 from walrusmq.segments.stamps import Stamp, is_other_id, read_stamp, stamp, void_stamp
 
@@ -51,6 +52,7 @@ class FolderStamps:
         self._folder = folder
         self._metadata = f"{folder}/{METADATA_FOLDER}"
         self._topics = f"{folder}/{TOPICS_FOLDER}"
+        self.progress = Progress(files, folder, self._topics)
 
     def gather(self, *, had_lock: bool) -> Evidence:
         """Create the missing parts, and describe the folder, which may have come with a lock file. Raises OSError."""
@@ -62,6 +64,7 @@ class FolderStamps:
 
         lacks_topics = not files.listdir(self._topics)
         last_use = _last_use(files, folder)
+        is_new_boot = not (boot_id := files.boot_id()) or last_use is None or last_use[0] != boot_id
         return Evidence(
             is_empty=lacks_topics and not files.listdir(self._metadata),
             metadata=read_stamp(files, self._metadata),
@@ -69,7 +72,8 @@ class FolderStamps:
             lacks_topics=lacks_topics,
             was_used=last_use is not None,
             is_swapped=last_use is not None and is_other_id(last_use[1], files.folder_id(self._topics)),
-            is_new_boot=not (boot_id := files.boot_id()) or last_use is None or last_use[0] != boot_id,
+            is_rolled_back=self.progress.is_rolled_back(is_new_boot=is_new_boot),
+            is_new_boot=is_new_boot,
             had_lock=had_lock,
             was_clean=files.exists(f"{folder}/{CLEAN_SHUTDOWN_FILE}"),
         )
@@ -86,6 +90,7 @@ class FolderStamps:
             stamp(self._files, self._metadata)
             if verdict is None or not verdict.demands(Action.AWAIT_TOPICS):
                 stamp(self._files, self._topics)
+                self.progress.begin()
         except OSError as error:
             logger.warning("%s couldn't be stamped, so the next start may take it for a copy: %s", self._folder, error)
 

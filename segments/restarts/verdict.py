@@ -30,6 +30,8 @@ class Evidence(NamedTuple):
     """Whether that file names another ``topics/``."""
     is_new_boot: bool = False
     """Whether it names another boot of the machine, or none."""
+    is_rolled_back: bool = False
+    """Whether a backup was copied over the files. See ``progress``."""
     had_lock: bool = True
     was_clean: bool = False
     """Whether the clean shutdown file exists."""
@@ -141,6 +143,8 @@ def _copies(found: Evidence) -> tuple[bool, bool]:
     """Whether ``metadata/`` and ``topics/`` are copies. They may have been restored separately."""
     if found.is_empty:
         return False, False
+    if found.is_rolled_back and not found.was_clean:
+        return True, True
     if found.metadata is Stamp.MISSING and found.topics is Stamp.MISSING:  # the first release wrote no stamps
         is_copy = found.is_swapped or not (found.was_used or found.had_lock or found.was_clean)
         return is_copy, is_copy

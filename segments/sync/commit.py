@@ -76,6 +76,8 @@ class CommitThread:
         self._rounds = SyncRounds(files, counters, self._report_soon)
         self.journal = self._rounds.journal
         """Until the store has started the journal, each log is synced separately."""
+        self.after_round: Callable[[], None] = lambda: None
+        """Runs on the commit thread after each pass, once the producers have been told."""
 
         self._flusher = Background("walrus-journal")
         self._flush_timer: asyncio.TimerHandle | None = None
@@ -331,6 +333,7 @@ class CommitThread:
                 self._rounds.run([final.popleft() for _ in range(min(len(final), FINAL_SYNCS_AT_ONCE))])
             if later:
                 self._rounds.run([later.popleft()])
+            self.after_round()
 
         self._loop.call_soon_threadsafe(self._end)
 

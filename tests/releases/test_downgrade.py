@@ -17,8 +17,6 @@ from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
-NEWEST_LEVEL = 10
-"""A release with this level needs no setting for a rollback."""
 KEYS = 40
 """Enough small segments for compaction to merge, if the feature level allowed that."""
 WITH_TIME_TO_STOP = f"""
@@ -34,10 +32,10 @@ raise SystemExit(main())
 @pytest.mark.parametrize(
     ("release", "held_level"),
     [
-        ("db07ba95", NEWEST_LEVEL),
-        pytest.param("5e0072b6", NEWEST_LEVEL, marks=pytest.mark.soak),
-        pytest.param("ba6d1c81", NEWEST_LEVEL, marks=pytest.mark.soak),
-        pytest.param("a74af07f", NEWEST_LEVEL, marks=pytest.mark.soak),
+        ("db07ba95", 10),
+        pytest.param("5e0072b6", 10, marks=pytest.mark.soak),
+        pytest.param("ba6d1c81", 10, marks=pytest.mark.soak),
+        pytest.param("a74af07f", 10, marks=pytest.mark.soak),
         pytest.param("f0ada5cd", 9, marks=pytest.mark.soak),
         pytest.param("72840071", 8, marks=pytest.mark.soak),
         pytest.param("f47df959", 7, marks=pytest.mark.soak),
@@ -61,9 +59,8 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         "replica.rejoin.ms": 200,
         "remote.storage.url": (tmp_path / "store").as_uri(),
         "remote.snapshot.interval.ms": 2_000,
+        "feature.level.max": held_level,
     }
-    if held_level < NEWEST_LEVEL:
-        given["feature.level.max"] = held_level
 
     numbers, table = count(), {}
     with cluster(tmp_path, 3, old, given) as nodes, Admin(nodes.bootstrap) as admin:
@@ -108,8 +105,6 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         assert read_the_table() == table
         assert level() == held_level
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
-        if held_level == NEWEST_LEVEL:
-            return
 
         for node in nodes.nodes.values():
             assert node.stop() == 0, node.log_text()

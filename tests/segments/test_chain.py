@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from walrusmq.segments.chain import Chain, find_retention_start
+from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
 #: Segments as (entries, largest timestamp, how much the leader epoch grows).
@@ -112,9 +113,8 @@ def gone(
 ) -> int | None:
     """`find_retention_start`, where every file was written at the same time."""
     written = AsyncMock(return_value=written_ms)
-    return asyncio.run(
-        find_retention_start(sealed, now_ms, retention_ms, retention_bytes, open_size, log_start_offset, written)
-    )
+    config = LogConfig(retention_ms=retention_ms, retention_bytes=retention_bytes)
+    return asyncio.run(find_retention_start(sealed, now_ms, config, open_size, log_start_offset, written))
 
 
 def test_nothing_expires_without_limits() -> None:

@@ -45,6 +45,8 @@ class Lag(NamedTuple):
     """Whether the next record of a partition is only on nodes that are down."""
     is_dropped: bool = False
     """Whether the group has members, and none of them subscribes to the topic."""
+    is_abandoned: bool = False
+    """Whether the group has had no member and no commit for a week. Its offsets stay, but its lag alarms nobody."""
     unknown_partitions: int = 0
     """How many partitions have records, but no committed offset, or have no leader."""
     uncommitted: tuple[int, ...] = ()

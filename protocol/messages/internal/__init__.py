@@ -100,6 +100,7 @@ INTERNAL_API_BY_KEY: dict[int, InternalApi] = {
         InternalApi(10023, "CloseSegments", 0, LAST_VERSION, frozenset({Purpose.STREAM})),
         InternalApi(10024, "WatchWatermarks", 0, LAST_VERSION, frozenset({Purpose.STREAM})),
         InternalApi(10110, "LastUpload", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
+        InternalApi(10111, "StoreRecords", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
         InternalApi(10040, "ProbeNode", 0, LAST_VERSION, frozenset({Purpose.CONTROL}), is_urgent=True),
         InternalApi(10060, "IdentifyClient", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
         InternalApi(10030, "HoldSegment", 0, LAST_VERSION, frozenset({Purpose.BULK})),

@@ -354,9 +354,6 @@ async def test_compaction_and_retention_both_apply_with_both_policies(tmp_path: 
         await becomes(wire, [(2, "a", "2"), (3, "b", "2")])
         assert sealed_of(node, "t")[0].max_timestamp == -1, "only the producer's state is left"
         clock.ms += 150_001
-        await node.partitions.retention.apply()
-        assert node.image.topics_by_name["t"].partitions[0].log_start_offset == 0, "the file is still too new"
-        age_files(tmp_path)
         await until(lambda: node.image.topics_by_name["t"].partitions[0].log_start_offset == 4)
         await until(lambda: logs_in(tmp_path) == ["0000000003.log"])
 

@@ -24,6 +24,7 @@ from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.timing.clocks import SystemClock
+from walrusmq.segments.restarts import progress
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
@@ -241,3 +242,33 @@ async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -
         assert await values_from(restored[1], "t") == [b"saved", b"new"]
     finally:
         await asyncio.gather(*(node.stop() for node in restored))
+
+
+@pytest.mark.parametrize(("part", "copy_file"), [("", shutil.copy), ("topics", shutil.copy), ("topics", shutil.copy2)])
+async def test_a_backup_that_is_copied_over_a_crashed_node_reuses_nothing(tmp_path, monkeypatch, part, copy_file):
+    """The files keep their ids, and the backup has the stamps of the same run."""
+    monkeypatch.setattr(progress, "TIME_STEP_MS", 0)
+    data = tmp_path / "data"
+    async with running_node(data) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "used")
+        await put_as_new_producer(node, "used", b"saved")
+        shutil.copytree(data / part, tmp_path / "backup")
+
+        counted = {(data / progress.OUTER_PROGRESS_FILE).read_bytes()}
+        while len(counted) < 3:
+            lost = await put_as_new_producer(node, "used", b"lost")
+            counted.add((data / progress.OUTER_PROGRESS_FILE).read_bytes())
+        await node.kill()
+
+    shutil.copytree(tmp_path / "backup", data / part, copy_function=copy_file, dirs_exist_ok=True)
+    async with running_node(data) as node:
+        assert (await put_as_new_producer(node, "used", b"new")).offset > lost.offset
+
+
+async def test_a_crash_alone_leaves_no_gap(tmp_path: Path) -> None:
+    for offset in range(3):
+        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+            if not offset:
+                await create_topic(wire, "used")
+            assert (await put_as_new_producer(node, "used", b"x")).offset == offset
+            await node.kill()

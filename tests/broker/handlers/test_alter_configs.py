@@ -287,3 +287,49 @@ async def test_a_setting_that_changes_while_the_node_starts_takes_effect(tmp_pat
     monkeypatch.setattr(Startup, "create_users_and_topics", change_a_setting)
     async with running_node(tmp_path) as node:
         assert node.settings.producer_id_expiration_ms == 4000
+
+
+@pytest.mark.parametrize(
+    ("kept", "lower"),
+    [
+        ({"retention_ms": "-1"}, {"retention_ms": "1000"}),
+        ({"cleanup_policy": "compact"}, {"cleanup_policy": "delete"}),
+        ({"walrus_deletion_protection": "true"}, {"walrus_deletion_protection": "false"}),
+    ],
+)
+async def test_an_old_style_change_lowers_only_what_it_states(tmp_path: Path, kept, lower) -> None:
+    ((name, value),) = ((name.replace("_", "."), value) for name, value in kept.items())
+    larger = {"max_message_bytes": "5000000"}
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        for topic in ("t", "empty"):
+            await create_topic(wire, topic, **kept)
+        assert (await try_put_batch(wire, batch_of(b"x", key=b"k"))).error_code == 0
+
+        resource = whole.AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[])
+        for validate_only in (True, False):
+            request = whole.AlterConfigsRequest(resources=[resource], validate_only=validate_only)
+            (response,) = (await wire.ask(request, 2)).responses
+            assert response.error_code == ErrorCode.INVALID_CONFIG
+            assert f"would lower {name} from {value} to" in response.error_message
+        assert (await shown(wire, TOPIC, "t", name))[0] == value
+
+        assert await replace(wire, TOPIC, "empty", **larger) == 0
+        assert await replace(wire, TOPIC, "t", **larger, **kept) == 0
+        assert await replace(wire, TOPIC, "t", **kept) == 0, "the size of a batch deletes nothing"
+        assert await replace(wire, TOPIC, "t", **lower) == 0
+
+
+async def test_an_old_style_change_may_leave_out_what_keeps_less_than_the_default(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", retention_ms="3600000", retention_bytes="100000000")
+        assert (await try_put_batch(wire, batch_of(b"x"))).error_code == 0
+        assert await replace(wire, TOPIC, "t") == 0
+
+
+async def test_an_old_style_change_of_the_cluster_lowers_only_what_it_states(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        assert await replace(wire, NODE, "", log_retention_ms="-1") == 0
+        assert await replace(wire, NODE, "", message_max_bytes="5000000") == ErrorCode.INVALID_CONFIG
+        assert await replace(wire, NODE, "", log_retention_ms="1000") == 0

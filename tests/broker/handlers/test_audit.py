@@ -66,7 +66,8 @@ async def test_each_change_is_logged_with_its_user_and_no_refused_one_or_secret(
 async def test_a_storm_of_changes_and_of_expired_offsets_is_summed_up_and_hides_no_deletion(tmp_path, caplog) -> None:
     caplog.set_level(logging.INFO, "walrusmq")
     clock = MovedClock()
-    async with running_node(tmp_path, clock=clock) as node, Admin(node.bootstrap_servers) as admin:
+    running = running_node(tmp_path, clock=clock, offsets_retention_minutes=10080)
+    async with running as node, Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("t", partitions=1)
         for number in range(60):
             await admin.reset_group(f"g{number}", {TopicPartition("t", 0): 0})

@@ -29,6 +29,7 @@ from walrusmq.broker.settings.config_rows import describe_node, select
 from walrusmq.broker.settings.scopes import Scope
 
 RETENTION = "log.retention.ms"
+OFFSETS_RETENTION = "offsets.retention.minutes"
 FOREVER = {RETENTION: "-1"}
 HOUR = {RETENTION: "3600000"}
 WEEK = {RETENTION: "604800000"}
@@ -43,7 +44,6 @@ LESS_AND_MORE = {
     "log.cleaner.min.compaction.lag.ms": ("0", "1000"),
     "log.cleaner.max.compaction.lag.ms": ("1", str(2**63 - 1)),
     "log.remote.storage.enable": ("false", "true"),
-    "offsets.retention.minutes": ("1", "99999"),
     "producer.id.expiration.ms": ("1", "999999999"),
     "transactional.id.expiration.ms": ("1", "999999999"),
     "remote.storage.delete.delay.ms": ("0", "999999999"),
@@ -169,7 +169,19 @@ def test_nodes_keep_their_own_values_at_an_older_level():
     assert b"retention" not in members.image.snapshot()
 
 
-@pytest.mark.parametrize("name", [name for name, setting in SETTINGS.items() if setting.scope is Scope.DATA])
+def test_offsets_expire_only_while_a_member_states_a_limit():
+    day, week = ({OFFSETS_RETENTION: text} for text in ("1440", "10080"))
+    members = founded(day, day, week)
+    assert members.all_use(week)
+
+    for node_id in (1, 2, 3):
+        members.start(node_id, {})
+    assert members.texts(OFFSETS_RETENTION) == [None] * 3
+
+
+@pytest.mark.parametrize(
+    "name", [name for name, setting in SETTINGS.items() if setting.scope is Scope.DATA and name != OFFSETS_RETENTION]
+)
 @pytest.mark.parametrize("level", [9, 10])
 def test_one_member_can_keep_more_but_only_all_can_keep_less(level, name):
     less, more = ({name: text} for text in LESS_AND_MORE[name])

@@ -189,13 +189,6 @@ def test_an_invalid_node_change_gets_kafkas_code(
     assert Planning().code(NODE, node, change)[0] is code
 
 
-def test_a_flush_interval_is_rejected_if_fsync_is_explicitly_batch() -> None:
-    planning = Planning(fsync="batch")
-    assert planning.code(NODE, "1", ("log.flush.interval.ms", SET, "5"))[0] is ErrorCode.INVALID_REQUEST
-    assert planning.changed(NODE, "1", ("log.flush.interval.messages", SET, "1"))
-    assert Planning().changed(NODE, "1", ("log.flush.interval.ms", SET, "5"))
-
-
 def test_the_number_of_changes_per_request_is_limited() -> None:
     change = Change("retention.ms", SET, "1")
     check_change_total([Alteration(TOPIC, "t", [change] * (MAX_RECORDS_PER_REQUEST - 1))])

@@ -23,8 +23,11 @@ LOGS = sorted((Path(__file__).parents[2] / "data/metadata_logs").glob("*.jsonl")
 
 
 def as_recorded(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """The recordings call a sealed segment's holders its members. They have no caches."""
-    return {"members" if name == "holders" else name: value for name, value in fields if not name.startswith("_")}
+    """The recordings call a sealed segment's holders its members. They have no caches, and tails have no times."""
+    facts = {"members" if name == "holders" else name: value for name, value in fields if not name.startswith("_")}
+    if "tails" in facts:
+        facts["tails"] = [tail[: tail._fields.index("written_ms")] for tail in facts["tails"]]
+    return facts
 
 
 def facts_of(image: ClusterImage) -> dict[str, Any]:

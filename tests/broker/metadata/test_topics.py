@@ -293,4 +293,4 @@ def test_the_topics_that_give_out_numbers_sync_each_record_unless_nothing_is_syn
     for name in (TRANSACTIONS_TOPIC, SCHEMAS_TOPIC, "t"):
         implied = {"flush.messages": "1"} if name in synced else {}
         assert configs_in_effect(name, {"retention.ms": "5"}, settings) == {"retention.ms": "5"} | implied
-        assert configs_in_effect(name, {"flush.messages": "9"}, settings) == {"flush.messages": "9"}
+        assert configs_in_effect(name, {"flush.messages": "9"}, settings) == {"flush.messages": "9"} | implied

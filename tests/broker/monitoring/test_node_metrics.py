@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.nodes.embedded import Wire, batch_of, create_topic, running_node
 from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.nodes.live_events import get
+from support.timing.clocks import MovedClock
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
@@ -58,14 +59,16 @@ async def test_topics_above_the_limit_share_a_series_and_deleted_ones_have_none(
 
 
 async def test_syncs_and_retention_are_counted(tmp_path: Path) -> None:
-    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+    clock = MovedClock()
+    async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         assert await scraped(node, "fsync_entries_count") == {"": 0}
         for _ in range(2):
-            await put([node], "t", *VALUES)  # from 2023, so past their retention
+            await put([node], "t", *VALUES)
         assert await scraped(node, "fsync_entries_sum") == {"": 6}
         assert await scraped(node, "fsync_duration_seconds_count") == {"": 2}
         await roll([node], "t", 1)
+        clock.ms += 8 * 86_400_000
         await node.partitions.retention.apply()
         assert await scraped(node, "retention_removed_bytes_total") == {"": 2 * BATCH_BYTES}
 

@@ -151,11 +151,12 @@ async def test_one_node_with_a_wrong_url_does_not_take_the_bucket_for_lost(tmp_p
         await write_segment(nodes)
         await stored(nodes)
         claim, elsewhere = nodes[2].object_store.claim, MemoryBucket()
+        others = elsewhere.objects = {f"{await claim.folder()}/notes": b""}
         claim._bucket = elsewhere
         for _ in range(2):  # the first may join a check that had begun
             outcome = await until_refused(claim)
         assert "isn't where this cluster has stored its segments" in outcome
-        assert not elsewhere.objects
+        assert len(others) == 1
 
 
 async def until_refused(claim):

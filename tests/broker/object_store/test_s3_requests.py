@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 import threading
 from functools import partial
@@ -72,10 +73,11 @@ async def test_a_listing_fails_with_the_same_kind_of_error_as_a_read(tmp_path: P
 
 
 async def test_only_what_waiting_cant_mend_is_a_rejection(tmp_path: Path, monkeypatch) -> None:
-    lasting = ["301/PermanentRedirect", "400/ExpiredToken", "401/Unauthorized", "403/AccessDenied", "404/NoSuchBucket"]
+    lasting = ["301/PermanentRedirect", "400/InvalidURI", "401/Unauthorized", "403/AccessDenied", "404/NoSuchBucket"]
     lasting += ["404/NoSuchKey", "405/MethodNotAllowed", "413/EntityTooLarge", "507/XMinioStorageFull"]
     passing = ["400/RequestTimeout", "408/Timeout", "409/OperationAborted", "429/TooManyRequests", "500/InternalError"]
     passing += ["502/BadGateway", "503/SlowDown", "504/GatewayTimeout", "599/Unknown"]
+    passing += ["400/ExpiredToken", "400/BadDigest", "400/ThrottlingException"]
 
     class Store(BaseHTTPRequestHandler):
         def do_PUT(self) -> None:
@@ -103,9 +105,33 @@ async def test_only_what_waiting_cant_mend_is_a_rejection(tmp_path: Path, monkey
     await bucket.close()
 
 
+@pytest.mark.parametrize(
+    ("answer", "exists"), [("412/PreconditionFailed", True), ("409/ConditionalRequestConflict", False)]
+)
+async def test_a_conflict_of_two_writes_doesnt_mean_that_the_object_exists(tmp_path: Path, answer, exists) -> None:
+    class Store(BaseHTTPRequestHandler):
+        def do_PUT(self) -> None:
+            self.rfile.read(int(self.headers["content-length"]))
+            status, code = answer.split("/")
+            body = f"<Error><Code>{code}</Code></Error>"
+            self.wfile.write(f"HTTP/1.0 {status} No\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    with HTTPServer(("127.0.0.1", 0), Store) as server:
+        given = s3_settings(server.server_port)
+        bucket = open_bucket(given["remote.storage.url"], settings(tmp_path, **given))
+        threading.Thread(target=server.serve_forever, args=(0.02,)).start()
+        try:
+            (outcome,) = await asyncio.gather(bucket.create("claim", b"mine"), return_exceptions=True)
+        finally:
+            server.shutdown()
+            await bucket.close()
+
+    assert (outcome is False) if exists else (type(outcome) is StoreError)
+
+
 async def test_a_folder_that_cant_be_made_is_a_rejection(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     bucket = open_bucket((tmp_path / "file" / "store").as_uri(), settings(tmp_path))
-    with pytest.raises(Rejected, match="can't be made"):
-        await bucket.get("one")
+    with pytest.raises(Rejected, match="can't be used"):
+        await bucket.put("one", b"content")
     await bucket.close()

@@ -4,6 +4,7 @@ import asyncio
 import math
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from support.external.buckets import MemoryBucket
@@ -43,7 +44,8 @@ class Controller(MemoryBucket):
         partitions = SimpleNamespace(led=self, requested_rollovers=self)
         claim = SimpleNamespace(check=self.folder, folder=self.folder, confirm=self.confirm, delete=self.expire)
         claim.record_created = lambda key: self.bench.note("take")
-        return Snapshots(self.bench.parts, partitions, self, claim, self, self, self)
+        cuts = SimpleNamespace(are_needed=False, is_pending=False, partitions=[], forget=AsyncMock())
+        return Snapshots(self.bench.parts, partitions, self, claim, self, self, self, cuts)
 
     def fail(self, step):
         if step in self.errors:

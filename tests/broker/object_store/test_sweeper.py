@@ -120,8 +120,9 @@ async def test_an_empty_folder_in_place_of_the_store_gets_no_segments(tmp_path: 
         folder.rename(tmp_path / "unmounted")
         folder.mkdir(exist_ok=True)
         await write_segment([node])
-        await until(lambda: "isn't where this cluster has stored its segments" in warnings(node))
+        await until(lambda: "Is its disk or share mounted?" in warnings(node))
         assert holders(node) == [set(), {1}]
+        assert not any(folder.iterdir())
         shutil.rmtree(folder)
         (tmp_path / "unmounted").rename(folder)
         await only_stored([node])

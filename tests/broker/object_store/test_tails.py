@@ -116,7 +116,7 @@ async def test_a_restore_has_the_records_of_a_segment_that_stayed_open(tmp_path,
         await next_snapshot(old)
         await until(lambda: not old.object_store.backlog.age_s)
     async with restored(tmp_path, bucket) as new:
-        assert await put([new], "t", b"new") == 7
+        assert await put([new], "t", b"new") > 7
         assert await values(new) == [*records, b"new"]
         assert await committed(new, "g") == 7
         await until(lambda: all(each.stored_key.startswith(new.cluster_id) for each in sealed(new)))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -24,7 +23,7 @@ from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, Resource
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import monitor
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
+from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.rollover_reason import RolloverReason
 
 DAY_MS = 86_400_000
@@ -90,37 +89,6 @@ async def test_retention_deletes_old_segments_including_the_open_one(tmp_path: P
         assert await read_all(wire, "t", offset=3) == []
         data = only_partition(await wire.ask(fetch("t", 2), 12))
         assert data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-
-
-async def test_records_that_arrive_already_old_are_deleted_promptly(tmp_path: Path) -> None:
-    """As in Kafka, the age of the records counts, not how long their segment has been open."""
-
-    clock = MovedClock(RECORDS_MS + 10 * DAY_MS)
-    async with a_node(tmp_path, clock=clock) as (node, wire):
-        await create_topic(wire, "t", retention_ms=str(10 * DAY_MS))
-        await put_zeros(wire, 3, size=1)
-        await rounds()
-        assert (log_start(node), sealed_of(node, "t")) == (0, [])
-        clock.ms += 1
-        await until(lambda: log_start(node) == 3)
-        assert sealed_of(node, "t") == []
-
-
-async def test_segments_without_timestamps_expire_by_file_age(tmp_path: Path) -> None:
-    async with a_node(tmp_path) as (node, wire):
-        topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
-        for number in (1, 2):
-            batch = encode_batch([Record(0, NO_TIMESTAMP, None, b"x")])
-            await put_batch(wire, batch)
-            await until(lambda: len(sealed_of(node, "t")) == number)  # noqa: B023
-        await rounds()
-        assert log_start(node) == 0
-        first = tmp_path / "topics" / f"{topic_id.hex()}-0" / "0000000001.log"
-        written_s = RECORDS_MS / 1000 - 86_401
-        os.utime(first, (written_s, written_s))
-        await until(lambda: log_start(node) == 1)
-        await rounds()
-        assert log_start(node) == 1
 
 
 async def test_retention_bytes_deletes_the_oldest_segments(tmp_path: Path) -> None:

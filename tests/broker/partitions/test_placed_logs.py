@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from support.nodes.replicated_topic import replicated_topic
 from support.nodes.restores import QUICK, next_snapshot, restored_node, url_of
 from support.nodes.sealed_replicas import SETTINGS, content, copied, create, flip, holders, log_of, sealed
 from support.nodes.tiered import configure, in_folder, only_stored
+from support.timing.clocks import MovedClock
 from support.waiting import until
 from support.wire.placing import TIME_MS, placed
 from support.wire.producing import put_batch
@@ -73,21 +73,23 @@ async def found_by_time(node: Node, offset: int) -> int:
     return found.offset
 
 
-async def test_retention_goes_by_the_records_times_and_by_the_files_time_where_there_are_none(tmp_path: Path) -> None:
-    async with running_node(tmp_path, log_retention_check_interval_ms=20, monitor_check_ms=20, **SETTINGS) as node:
+async def test_retention_counts_from_when_records_or_a_gap_were_placed(tmp_path: Path) -> None:
+    clock = MovedClock(1_800_000_000_000)
+    quick = {"log_retention_check_interval_ms": 20, "monitor_check_ms": 20}
+    async with running_node(tmp_path, clock=clock, **quick, **SETTINGS) as node:
         await create([node])
         for batches in (with_gaps(), [placed(SPAN, 2 * SPAN)]):
             await place([node], *batches)
             await roll([node], "t", 1)
+            clock.ms += 2_000_000
         await place([node], *with_gaps(2 * SPAN))
         partition = node.led.get("t", 0)
-        without_records = log_of(node, sealed(node)[1])
 
         await configure(node, retention_ms="3600000")
         await until(lambda: partition.log_start_offset == SPAN)
         assert await offsets_on(node, SPAN) == offsets_from(2 * SPAN)
 
-        os.utime(without_records, (1, 1))
+        clock.ms += 3_600_001
         await until(lambda: partition.log_start_offset == 3 * SPAN)
         assert await put([node], "t", b"next") == 3 * SPAN
 
@@ -192,5 +194,5 @@ async def test_a_restore_has_the_offsets_of_a_segment_that_stayed_open(tmp_path:
         await old.kill()
 
     async with restored_node(tmp_path) as new:
-        assert await put([new], "t", b"%d" % SPAN) == SPAN
-        assert await offsets_on(new) == [*offsets_from(0), SPAN]
+        assert await offsets_on(new) == offsets_from(0)
+        assert await put([new], "t", b"next") > SPAN

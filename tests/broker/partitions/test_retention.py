@@ -1,4 +1,4 @@
-"""Retention and compaction of records without timestamps, wherever their segments are, and around broken ones."""
+"""Retention and compaction where only a file tells a segment's age, wherever that is, and around broken ones."""
 
 import asyncio
 import os
@@ -10,7 +10,7 @@ import pytest
 from support.nodes.chains import sealed_of
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import known_to_all, leading, roll, three_nodes
-from support.segments.segment_stores import a_partition, a_store, append
+from support.nodes.older_segments import store_no_times_of_writing
 from support.waiting import until
 from support.wire.producing import put_batch
 from support.wire.reading import read_compacted
@@ -18,11 +18,15 @@ from support.wire.reading import read_compacted
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions import retention
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
-from walrusmq.segments.leader.partition_lookups import is_open_past
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.testing.state.maintenance import roll_over, seal_expired
 
 DAY_MS = 86_400_000
+
+
+@pytest.fixture(autouse=True)
+def older_segments(monkeypatch):
+    store_no_times_of_writing(monkeypatch)
 
 
 async def put_undated(node, *keys, topic="t"):
@@ -187,15 +191,6 @@ async def test_a_limit_that_is_lifted_during_a_check_deletes_nothing(tmp_path, m
         await roll_over(node.services, "t")
         monkeypatch.setattr(retention, "written_ms", lift_the_limit)
         assert await start_after_retention(node) == 0
-
-
-async def test_an_open_segment_is_as_old_as_its_newest_record(tmp_path):
-    store = a_store(tmp_path)
-    partition = a_partition(store)
-    assert not is_open_past(partition, DAY_MS)
-    append(partition, "old", timestamps=[0])
-    assert [is_open_past(partition, each) for each in (0, 1)] == [False, True]
-    await store.stop()
 
 
 @pytest.mark.parametrize(("limit_ms", "is_sealed"), [(-1, False), (0, True), (DAY_MS, True), (3 * DAY_MS, False)])

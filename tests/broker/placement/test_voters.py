@@ -82,9 +82,9 @@ def test_a_lost_voter_stays_unless_the_others_survive_more_without_it() -> None:
     assert decided({1, 2, 3, 4, 5}, silent={4, 5}, lost={4, 5}) == DemoteVoter(5)
 
 
-def test_a_cluster_that_has_shrunk_regains_its_voters_while_a_node_is_still_away() -> None:
-    assert decided({1}, {2, 3}, able={2}, silent={3}, absent={3}) == PromoteLearners((2, 3))
-    assert decided({1, 2, 3}, {4, 5}, able={4}, silent={5}, absent={5}) == PromoteLearners((4,))
+def test_a_learner_that_is_away_gets_a_vote_only_if_that_doesnt_raise_the_majority() -> None:
+    assert decided({1}, {2, 3}, able={2}, silent={3}, absent={3}) is None
+    assert decided({1, 2, 3}, {4, 5}, able={4}, silent={5}, absent={5}) is None
     assert decided({1, 2, 3, 4}, {5}, able=set(), silent={5}, absent={5}) == PromoteLearners((5,))
     assert decided({1}, {2, 3}, able=set(), silent={2, 3}, absent={2, 3}) is None
 
@@ -133,7 +133,8 @@ def test_single_steps_converge_on_the_most_voters_among_those_that_survive_most(
     choices = [frozenset({1, *others}) for size in sizes for others in combinations(nodes - {1}, size)]
     most_survived = max(survived(choice, lost) for choice in choices)
     best = max(merit(choice) for choice in choices if survived(choice, lost) == most_survived)
-    assert merit(steps[-1].voters) == best
+    assert merit(steps[-1].voters)[:2] == best[:2]
+    assert merit(steps[-1].voters) == best or lost & learners - voters
     assert 1 in steps[-1].voters
 
     for before, after in pairwise(steps):

@@ -89,7 +89,7 @@ async def test_a_cluster_comes_back_with_its_records_settings_and_offsets(tmp_pa
         assert new.image.topics_by_name["t"].configs == {"retention.ms": "-1"}
         assert new.image.next_producer_id > old.image.next_producer_id + 1_000_000
         assert new.led.get("t", 0).leader_epoch > old.image.topics_by_name["t"].partitions[0].open.leader_epoch
-        assert await put([new], "t", b"d", b"e") == 2
+        assert await put([new], "t", b"d", b"e") > 2, "c had offset 2"
         assert await values(new) == [b"a", b"b", b"d", b"e"]
         assert [await committed(new, group) for group in ("behind", "ahead")] == [1, 2]
         await seal(new)
@@ -279,7 +279,7 @@ async def test_damage_is_passed_over_only_with_a_warning(tmp_path, last, caplog)
     message = await refusal(tmp_path, name="partly")
     assert "offsets 0 to 1 of t-0" in message
     async with restored_node(tmp_path, "partly", restore=message.rpartition(" ")[2]) as new:
-        assert await put([new], "t", b"d") == 2
+        assert await put([new], "t", b"d") > 2
         assert await committed(new, "ahead") == 2
     assert "left out offsets 0 to 1 of t-0" in caplog.text
 

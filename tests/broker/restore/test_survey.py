@@ -43,7 +43,6 @@ FOLDER = "old-0123456789ab"
 TAKEN_MS = 1_800_000_000_000
 NAME = SnapshotName(FOLDER, 100, TAKEN_MS)
 PRODUCER = 7
-URL = RestoreUrl("s3://bucket")
 DESCRIBED = Description("", "", "", [], {}, stale_partitions=[])
 KEEPS_MARKERS = DESCRIBED._replace(topic_defaults={"delete.retention.ms": "500000"})
 
@@ -117,11 +116,11 @@ class Old(MemoryBucket):
             Tail(segment_id, 0, position, size_bytes, first, first + len(text), 5, 0, 0, (), still_open, key),
         )
 
-    async def survey(self, description=DESCRIBED, url=URL, *, reads_all=False):
+    async def survey(self, description=DESCRIBED, *, reads_all=False):
         parts = self.bench.parts
         source = Source(NAME, parts.image, description, NAME)
         survey = Survey(source, Downloads(self, None, parts.metrics), parts.slicer, reads_all=reads_all)
-        await survey.run(self.sources, url)
+        await survey.run(self.sources)
         self.missing = [each.what for each in survey.missing]
         return survey
 

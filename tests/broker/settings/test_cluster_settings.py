@@ -7,6 +7,7 @@ import pytest
 from support.nodes.doctor import complaints, shown_by_both
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import members, put, roll
+from support.timing.clocks import MovedClock
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
@@ -52,7 +53,7 @@ async def test_a_new_leader_keeps_the_founders_history(tmp_path, caplog, given):
 
 async def test_a_restart_deletes_more_only_if_it_says_so(tmp_path, caplog):
     caplog.set_level(logging.INFO, "walrusmq")
-    async with running_node(tmp_path, log_retention_ms="forever") as node:
+    async with running_node(tmp_path, clock=MovedClock(), log_retention_ms="forever") as node:
         await write_history(node)
 
     async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:

@@ -308,13 +308,6 @@ def test_kubernetes_variables_for_a_service_named_walrus_are_ignored() -> None:
         Settings.load({}, {"WALRUS_PORT": "9092"})
 
 
-def test_fsync_batch_conflicts_with_a_flush_count() -> None:
-    with pytest.raises(SettingError, match="set only one of the two"):
-        Settings.load({"fsync": "batch", "log.flush.interval.messages": "100"})
-    Settings.load({"fsync": "batch", "log.flush.interval.messages": "1"})
-    Settings.load({"fsync": "interval", "log.flush.interval.messages": "100"})
-
-
 def test_two_listeners_cant_share_an_address() -> None:
     with pytest.raises(SettingError, match=r"http\.listen .* and listen .* are both 127\.0\.0\.1:9092"):
         Settings.load({"http.listen": "9092"})

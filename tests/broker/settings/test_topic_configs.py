@@ -181,20 +181,15 @@ def test_a_log_uses_the_topics_values_and_falls_back_to_the_nodes() -> None:
         ({}, {}, Durability.BATCH, FOREVER, FOREVER),
         ({}, {"fsync": "never"}, Durability.NEVER, FOREVER, FOREVER),
         ({}, {"fsync": "interval"}, Durability.INTERVAL, FOREVER, FOREVER),
-        ({}, {"log.flush.interval.messages": "1"}, Durability.BATCH, 1, FOREVER),
-        ({}, {"log.flush.interval.messages": "100"}, Durability.NEVER, 100, FOREVER),
-        ({}, {"log.flush.interval.ms": "100"}, Durability.NEVER, FOREVER, 100),
+        ({}, {"log.flush.interval.messages": "100"}, Durability.BATCH, 100, FOREVER),
+        ({}, {"log.flush.interval.ms": "100", "fsync": "batch"}, Durability.BATCH, FOREVER, 100),
         ({}, {"log.flush.interval.ms": "100", "fsync": "interval"}, Durability.INTERVAL, FOREVER, 100),
-        ({"flush.messages": "1"}, {"fsync": "never"}, Durability.BATCH, 1, FOREVER),
-        ({"flush.messages": "100"}, {}, Durability.NEVER, 100, FOREVER),
-        ({"flush.messages": "100"}, {"fsync": "batch"}, Durability.NEVER, 100, FOREVER),
-        ({"flush.messages": MAX_INT64}, {"fsync": "batch"}, Durability.NEVER, FOREVER, FOREVER),
-        ({"flush.ms": "50"}, {}, Durability.NEVER, FOREVER, 50),
-        ({"flush.ms": "50"}, {"log.flush.interval.messages": "7"}, Durability.NEVER, 7, 50),
-        ({"flush.ms": "50"}, {"log.flush.interval.messages": "1"}, Durability.BATCH, 1, 50),
+        ({"flush.messages": "1"}, {"fsync": "never"}, Durability.NEVER, 1, FOREVER),
+        ({"flush.messages": MAX_INT64}, {}, Durability.BATCH, FOREVER, FOREVER),
+        ({"flush.ms": "50"}, {"log.flush.interval.messages": "7"}, Durability.BATCH, 7, 50),
     ],
 )
-def test_explicit_flush_settings_override_defaults_and_the_topic_overrides_the_node(
+def test_flush_settings_never_replace_the_nodes_syncs(
     topic: dict[str, str], node: dict[str, str], durability: Durability, flush_messages: int, flush_ms: int
 ) -> None:
     config = log_config(topic, Settings.load(node))

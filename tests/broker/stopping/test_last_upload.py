@@ -9,9 +9,11 @@ from support.metadata.made_up_images import image_with
 from support.nodes.embedded import Wire, batch_of, produce, settings
 from support.nodes.replicated_topic import replicated_topic
 from support.nodes.restores import commit, committed, kept, restored_node, url_of, values
+from support.nodes.tiered import hold_uploads
+from support.processes.broker_process import BrokerProcess
 from support.timing.clocks import pausable
 from support.timing.futile_waits import no_clients_left
-from support.waiting import PATIENCE_S, until
+from support.waiting import PATIENCE_S, eventually, until
 
 from walrusmq import Producer
 from walrusmq.broker.metadata.commands import MarkStopping, NamedValue, ResourceType, SetConfigs
@@ -25,6 +27,7 @@ from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings import store_settings
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.broker.stopping import last_upload, partition_mover, sequence
+from walrusmq.cli import main
 from walrusmq.cli.storage import store as store_command
 from walrusmq.protocol.errors import BrokerNotAvailable, ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, Step
@@ -147,6 +150,45 @@ async def test_the_cluster_serves_while_its_backlog_is_uploaded(tmp_path, monkey
     assert await checked(tmp_path) == ([], True)
     async with restored_node(tmp_path) as new:
         assert await values(new) == [b"a", b"b"]
+
+
+@pytest.mark.slow
+async def test_a_cluster_that_uploads_its_backlog_replaces_a_lost_leader(tmp_path, monkeypatch):
+    monkeypatch.setattr(last_upload, "PAUSE_S", 0)
+    monkeypatch.setattr(last_upload, "LONGEST_RETRY_S", last_upload.POLL_S)
+    async with stored_cluster(tmp_path, 3, drain_on_stop_ms=0) as nodes:
+        await nodes.create(3, 1, 2, walrus_rotation="off", retention_ms="-1")
+        may_upload = asyncio.Event()
+        hold_uploads(monkeypatch, lambda _: not may_upload.is_set())
+        await nodes.put(b"a")
+        await nodes[3].rollovers.begin(nodes[3].led.get("t", 0), RolloverReason.MANUAL, 3)
+
+        rounds = watch_catch_up_rounds(nodes[2], monkeypatch)
+        stops = asyncio.gather(nodes[1].drain(), nodes[2].drain())
+        await until(lambda: len(rounds) > 2)
+        await nodes.kill(3)
+        await until(lambda: nodes.partition().open.leader != 3)
+
+        may_upload.set()
+        await stops
+        await nodes.kill(1, 2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_mounted", [True, False])
+def test_a_stop_whose_last_upload_is_incomplete_exits_with_1(tmp_path, is_mounted):
+    broker = BrokerProcess(tmp_path, {"remote.storage.url": url_of(tmp_path)}).start()
+    try:
+        assert main(["produce", "t", "a", "-b", broker.bootstrap]) == 0
+        eventually(lambda: list((tmp_path / "bucket").glob("*/snapshots/*")))
+        assert main(["produce", "t", "b", "-b", broker.bootstrap]) == 0
+        if not is_mounted:
+            (tmp_path / "bucket").rename(tmp_path / "unmounted")
+    finally:
+        code = broker.stop()
+
+    assert code == (0 if is_mounted else 1)
+    assert (tmp_path / "bucket").exists() == is_mounted
 
 
 async def test_the_cluster_pauses_once_its_backlog_grows(tmp_path, monkeypatch):
@@ -302,7 +344,7 @@ async def test_a_record_that_may_still_be_acknowledged_counts_as_missing(tmp_pat
         assert (await put, missing) == (0, ["t-0"])
 
 
-async def test_uploads_that_never_end_are_named_and_cost_no_commit(tmp_path, monkeypatch, caplog):
+async def test_uploads_that_never_end_are_named_and_hold_the_commits_back(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(Tails, "store_soon", lambda *_: None)
     async with stored_cluster(tmp_path, 1) as nodes:
         node = nodes[1]
@@ -318,7 +360,8 @@ async def test_uploads_that_never_end_are_named_and_cost_no_commit(tmp_path, mon
 
     assert "the latest records of t-0" in (await checked(tmp_path))[0]
     async with restored_node(tmp_path) as new:
-        assert await committed(new, "g") == 0
+        assert await committed(new, "g") is None, "the commit may be that of an input whose result is lost"
+    assert node.has_unstored_data
     assert "left out the latest records of t-0" in caplog.text
     assert "the restore is incomplete. Segments that are missing: 0." in caplog.text
     assert "Partitions without a last upload: " in caplog.text

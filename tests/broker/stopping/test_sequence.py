@@ -41,6 +41,8 @@ def stop_of(bench, monkeypatch):
             finish = staticmethod(step("own upload", 2))
             answer = staticmethod(step("answer", 0, "the answer"))
             stop = staticmethod(step("upload stops", 0))
+            wait_for_majority = staticmethod(step("wait for a majority", 0))
+            is_over = False
             is_due_for_cluster = property(lambda self: self.runs < cluster_uploads)
 
             async def run(self, limit_s):
@@ -107,14 +109,15 @@ PREPARATIONS = {
         {"has_store": True, "cluster_uploads": 1},
         [
             *("0 STOPPING: move all 3.25", "1 STOPPING: mark 0.4", "1 STOPPING: cluster's upload 5.5"),
-            *("3 STOPPING: move all 1.75", "4 STOPPING: mark 0.4", "4 done"),
+            *("3 STOPPING: wait for a majority 0", "3 STOPPING: move all 1.75", "4 STOPPING: mark 0.4", "4 done"),
         ],
     ),
     "a drain": (
         {"has_store": True, "cluster_uploads": 1, **DRAIN},
         [
             *("0 DRAINING: drain 20", "3 STOPPING: move all 17 is_drained=True", "4.25 STOPPING: redirect"),
-            *("4.3 STOPPING: mark 0.4", "4.3 STOPPING: cluster's upload 19.7", "6.3 STOPPING: mark 0.4", "6.3 done"),
+            *("4.3 STOPPING: mark 0.4", "4.3 STOPPING: cluster's upload 19.7"),
+            *("6.3 STOPPING: wait for a majority 13.7", "6.3 STOPPING: mark 0.4", "6.3 done"),
         ],
     ),
     "a futile drain": ({"is_drained": False, **DRAIN}, ["0 DRAINING: drain 20", "3 STOPPING: mark 0.4", "3 done"]),

@@ -73,7 +73,7 @@ async def test_a_producer_works_from_its_next_start_on_and_fences_its_predecesso
             for old in predecessors:
                 assert (await initialize(wire, old)).error_code == ErrorCode.PRODUCER_FENCED
                 end = EndTxnRequest(transactional_id="shop", producer_id=old[0], producer_epoch=old[1], committed=True)
-                assert (await wire.ask(end, 3)).error_code == ErrorCode.INVALID_PRODUCER_ID_MAPPING
+                assert (await wire.ask(end, 3)).error_code == ErrorCode.PRODUCER_FENCED
             await pay(producer, b"newer")
 
         fresh = identity_in(node)

@@ -30,18 +30,30 @@ def set_written(path):
     os.utime(path, (WRITTEN_MS / 1000, WRITTEN_MS / 1000))
 
 
-@pytest.mark.parametrize(("timestamp", "age_from"), [(500, 500), (-1, WRITTEN_MS), (2 * NOW_MS, WRITTEN_MS)])
-async def test_the_open_segment_is_as_old_as_its_records_or_else_as_its_file(store, timestamp, age_from):
-    partition = a_partition(store, config=ANY_TIME)
+@pytest.mark.parametrize(
+    ("timestamp", "age_from"), [(500, WRITTEN_MS), (9000, 9000), (-1, WRITTEN_MS), (2 * NOW_MS, WRITTEN_MS)]
+)
+@pytest.mark.parametrize("has_restarted", [False, True])
+async def test_the_open_segment_is_as_old_as_its_newest_record_or_its_last_write(
+    store, timestamp, age_from, has_restarted
+):
+    partition = a_partition(store, config=replace(ANY_TIME, timestamp_after_max_ms=2 * NOW_MS))
     assert (is_open_past(partition, NOW_MS), open_written_ms(partition)) == (False, None)
 
-    append(partition, "a", timestamps=[timestamp])
-    set_written(partition.log.file.path)
+    append(partition, "a", timestamps=[timestamp], now_ms=WRITTEN_MS)
+    if has_restarted:
+        partition.log.written_ms = -1
+        set_written(partition.log.file.path)
     assert [is_open_past(partition, age_from + later) for later in (0, 1)] == [False, True]
 
+
+async def test_an_open_segment_of_unknown_age_stays(store):
+    partition = a_partition(store, config=ANY_TIME)
+    append(partition, "a", timestamps=[-1], now_ms=WRITTEN_MS)
+    partition.log.written_ms = -1
     partition.log.file.close()
     os.unlink(partition.log.file.path)
-    assert (is_open_past(partition, NOW_MS), open_written_ms(partition)) == (age_from == timestamp, None)
+    assert (is_open_past(partition, NOW_MS), open_written_ms(partition)) == (False, None)
 
 
 async def test_a_sealed_segment_is_as_old_as_its_file_and_the_next_has_no_age_yet(store):

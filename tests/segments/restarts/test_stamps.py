@@ -89,7 +89,8 @@ def test_a_copy_counts_as_moved_only_after_a_clean_stop(stopped, part, copied, w
 
 
 def test_topics_that_are_not_mounted_get_no_stamp(stopped):
-    (stopped / "topics" / "stamp").unlink()
+    for path in (stopped / "topics").iterdir():
+        path.unlink()
     found = evidence(stopped)
     assert found == STOPPED._replace(topics=Stamp.MISSING, lacks_topics=True)
 

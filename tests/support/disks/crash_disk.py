@@ -30,6 +30,7 @@ from support.timing.watched_threads import resting
 from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
+from walrusmq.segments.restarts.progress import PROGRESS_FILE
 
 
 class PowerIsOff(OSError):
@@ -288,11 +289,7 @@ class CrashDisk(OsFiles):
                     raise PowerIsOff
             for fault in self._faults:
                 failing_call, in_path, error = fault
-                if (
-                    failing_call == call
-                    and in_path in path.replace(os.sep, "/")
-                    and (in_path or not _is_incidental(path))
-                ):
+                if failing_call == call and in_path in path.replace(os.sep, "/") and not _is_incidental(path, in_path):
                     self._faults -= Counter([fault])
                     raise OSError(error, os.strerror(error), path)
 
@@ -361,6 +358,6 @@ class CrashDisk(OsFiles):
         self._is_off, self._off_at = False, None
 
 
-def _is_incidental(path: str) -> bool:
-    """Whether this is the list of expected logs. It is written after an acknowledgement, so it could steal a fault."""
-    return path.endswith(EXPECTED_FILE)
+def _is_incidental(path: str, wanted: str = "") -> bool:
+    """Whether a file that the fault doesn't name is written after acknowledgements, so that it could steal it."""
+    return any(path.endswith(name) and name not in wanted for name in (EXPECTED_FILE, PROGRESS_FILE))

@@ -36,8 +36,9 @@ QUICK: dict[str, Any] = {"remote_snapshot_interval_ms": 200, "offsets_topic_num_
 
 @asynccontextmanager
 async def old_node(folder: Path, **given: Any) -> AsyncIterator[Node]:
-    """A node that uploads to ``bucket``. Topic ``t`` has a and b in an uploaded segment, and c in the open segment."""
-    async with running_node(folder / "old", **{**QUICK, "remote_storage_url": url_of(folder), **given}) as node:
+    """A node that uploads only sealed segments to ``bucket``. Topic ``t`` has a and b in one, and c in the open one."""
+    usual = {**QUICK, "remote_storage_url": url_of(folder), "remote_storage_upload_ms": 0}
+    async with running_node(folder / "old", **usual | given) as node:
         async with await Wire.to(node) as wire:
             await create_topic(wire, "t", retention_ms="-1")
         await put([node], "t", b"a", b"b")

@@ -128,7 +128,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     if node.is_stuck:
         return FAILED
     logger.info("stopped")
-    return code
+    return code or (FAILED if node.has_unstored_data else 0)
 
 
 def _predict_command_address(settings: Settings) -> str:

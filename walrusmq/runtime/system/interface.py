@@ -88,6 +88,10 @@ class DiskCalls(ABC):
         """An id that changes at each boot, or "" if the system doesn't say."""
         return ""
 
+    def missing_mount(self, path: str) -> str | None:
+        """The mount point at or above a path that the system's configuration lists, if nothing is mounted there."""
+        return None
+
     def folder_of_url(self, url: str) -> str:
         """The folder that a ``file://`` URL names."""
         return url.removeprefix("file://")

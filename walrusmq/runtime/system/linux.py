@@ -18,6 +18,8 @@ from walrusmq.runtime.system import linux_network
 from walrusmq.runtime.system.interface import Routes
 from walrusmq.runtime.system.posix import Posix
 
+FSTAB_FILE = "/etc/fstab"
+MOUNTS_FILE = "/proc/self/mounts"
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
 """See random(4)."""
 #: Some builds of Python lack this name, such as conda-forge's 3.12.0.
@@ -79,6 +81,16 @@ class Linux(Posix):
                 return file.read().strip()
         except OSError:
             return ""
+
+    def missing_mount(self, path: str) -> str | None:
+        """Only an empty folder counts, because a container or a chroot may have the fstab of another machine."""
+        spellings = Path(os.path.abspath(path)), Path(os.path.realpath(path))
+        for point in _mount_points(FSTAB_FILE):
+            is_above = any(spelling.is_relative_to(point) for spelling in spellings)
+            is_empty = is_above and not (os.path.isdir(point) and os.listdir(point))
+            if is_empty and os.path.realpath(point) not in _mount_points(MOUNTS_FILE):
+                return point
+        return None
 
     def routes(self) -> Routes | None:
         return linux_network.read_routes()
@@ -159,6 +171,18 @@ class Linux(Posix):
         import ctypes
 
         ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process
+
+
+def _mount_points(table: str) -> set[str]:
+    """The second column of a file in the format of fstab(5)."""
+    try:
+        lines = os.fsdecode(Path(table).read_bytes()).splitlines()
+    except OSError:
+        return set()
+
+    rows = (line.split() for line in lines if not line.lstrip().startswith("#"))
+    points = (row[1] for row in rows if len(row) > 1 and row[1].startswith("/"))
+    return {re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), point) for point in points}
 
 
 @cache
