@@ -221,8 +221,15 @@ class CloseHandler:
     async def complete(self, follower: FollowerLog, question: Question, source: int) -> None:
         """Fetch the local replica's missing bytes from the node ``source``. Raises KafkaError, TransportError."""
         name = LogName(question.topic_id, question.partition, question.segment_id)
-        while follower.log.position < question.size_bytes:
-            await self._pulls.outcome(name, partial(self._pull, follower, name, question.size_bytes, source))
+        if follower.log.position >= question.size_bytes:
+            return
+
+        written_ms = await self._reads.written_ms(source, name)
+        try:
+            while follower.log.position < question.size_bytes:
+                await self._pulls.outcome(name, partial(self._pull, follower, name, question.size_bytes, source))
+        finally:
+            follower.log.written_ms = written_ms  # copying, or trying to, doesn't make the segment younger
 
     async def _pull(self, follower: FollowerLog, name: LogName, size_bytes: int, source: int) -> None:
         follower.retry()

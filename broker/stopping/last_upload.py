@@ -194,7 +194,10 @@ class LastUpload:
             self._parts.lifecycle.is_in_last_upload = False
 
     async def wait_for_majority(self, limit_s: float) -> None:
-        """Give a lost majority some time to return, since nothing can be stored without it."""
+        """Give a lost majority some time to return, unless the others have left because the store refuses."""
+        if self._store.are_uploads_rejected:
+            return
+
         with suppress(TimeoutError):
             async with self._parts.awake.timeout(min(limit_s, NO_PROGRESS_S)):
                 await self._wait_for_change(Scope.NO_MAJORITY)

@@ -49,6 +49,7 @@ class Progress:
         self._stamp = f"{topics}/{STAMP_FILE}"
         self._inner = f"{topics}/{PROGRESS_FILE}"
         self._outer = f"{folder}/{OUTER_PROGRESS_FILE}"
+        self._counts: Counts | None = None
         self._counted_s = self._synced_s = clocks.steady_s() - COUNT_S
 
     def begin(self) -> None:
@@ -63,7 +64,7 @@ class Progress:
         self._counted_s = now_s
 
         try:
-            if (counts := self._read(self._inner)) is not None:
+            if (counts := self._counts or self._read(self._inner)) is not None:
                 is_sync_due = now_s - self._synced_s >= SYNC_S
                 self._synced_s = now_s if is_sync_due else self._synced_s
                 self._write(counts._replace(writes=counts.writes + 1), sync=is_sync_due)
@@ -101,6 +102,7 @@ class Progress:
         """The inner file comes first, so that it is never behind."""
         if sync:
             counts = counts._replace(synced_writes=counts.writes)
+        self._counts = counts
         fields = _FIELDS.pack(*counts)
 
         for path in (self._inner, self._outer):

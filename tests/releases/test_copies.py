@@ -41,7 +41,7 @@ def source() -> Iterator[Broker]:
 
 
 def test_the_release_serves_kept_offsets_after_a_rollback(source: Broker, old: list[str], tmp_path: Path) -> None:
-    with cluster(tmp_path, 1) as nodes:
+    with cluster(tmp_path, 1, None, {"feature.level.max": 10}) as nodes:
         words = ["copy", "t", "--keep-offsets", "--from", source.bootstrap_servers, "--to", nodes.bootstrap]
         assert main(words) == 0
 

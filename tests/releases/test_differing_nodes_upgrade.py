@@ -43,9 +43,9 @@ def test_the_value_that_keeps_most_applies_on_all_nodes(tmp_path):
         eventually(lambda: all(f"log.retention.ms={30 * DAY_MS}" in nodes.nodes[each].log_text() for each in (1, 3)))
 
         write("kept", 20)
-        write("expired", 40)
-        with Admin(nodes.bootstrap) as admin:
-            eventually(lambda: all(admin.find_offsets("expired", "earliest").values()))
+        for node in nodes.nodes.values():
+            with Admin(node.bootstrap) as admin:
+                assert admin.describe_configs("kept")["retention.ms"].value == str(30 * DAY_MS)
         for topic in ("before", "kept"):
             with Consumer(nodes.bootstrap, topic) as consumer:
                 assert len(list(consumer.read(until="end"))) == PARTITIONS

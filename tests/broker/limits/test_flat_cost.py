@@ -33,6 +33,12 @@ CENTURY_MS = "3155760000000"
 
 
 @pytest.fixture(autouse=True)
+def only_work_for_requests(monkeypatch):
+    """The count of writes is stored ten times a second, however many requests there are."""
+    monkeypatch.setattr("walrusmq.segments.restarts.progress.Progress.advance", lambda _: None)
+
+
+@pytest.fixture(autouse=True)
 def no_timed_flush(monkeypatch):
     """On a slow machine, the journal's flush of the preparations would be counted as a request's cost."""
     monkeypatch.setattr("walrusmq.segments.sync.commit.FLUSH_S", int(NEVER_MS) / 1000)

@@ -32,6 +32,7 @@ Port = collections.namedtuple("Port", "key name address")
 class Node:
     node_id, listen_address, http_address, internal_address = 1, ("127.0.0.1", 1), ("127.0.0.1", 2), None
     cluster_id, is_stuck, gateway_address = "c", False, None
+    has_unstored_data = False
     addresses, encryption, registry = dict(), types.SimpleNamespace(http=None), types.SimpleNamespace(port=None)
     listener = types.SimpleNamespace(ports=[Port("CLIENT", "listen", listen_address)])
     disk, disconnect_without_lease = types.SimpleNamespace(check_count=0, is_watching=False), None

@@ -81,7 +81,7 @@ class _TableUser(User):
                 if batch.header.last_offset < offset:
                     raise Violation(ONCE, f"offset {batch.header.last_offset} comes after {offset - 1}")
                 offset = batch.header.last_offset + 1
-                for each in batch.records:
+                for each in () if batch.header.is_control else batch.records:
                     entry = Entry(each.key, each.value, each.timestamp)
                     found[each.offset] = entry, batch.header.partition_leader_epoch
 

@@ -37,6 +37,7 @@ class SettingsWorld(BrokerWorld):
     """One seed: each node's first settings, and a few events."""
 
     option = " --settings"
+    ages_by_timestamp = True
 
     def __init__(
         self, seed: int, *, build: None = None, minutes: int | None = None, show: Callable[[str], None] | None = None

@@ -83,6 +83,8 @@ class BrokerWorld:
     """One seed. `run` raises Violation if a promise is broken. It needs a process of its own (see `system`)."""
 
     option = " --brokers"
+    ages_by_timestamp = False
+    """Whether records with old timestamps count as old, so that a seed needn't run for weeks."""
 
     def __init__(
         self,

@@ -15,6 +15,7 @@ from simulation.events import US_PER_S
 from simulation.violations import Violation
 
 from walrusmq.broker.metadata.commands import RolloverSegment
+from walrusmq.segments.restarts.progress import PROGRESS_FILE
 
 
 @scenario()
@@ -223,7 +224,7 @@ def the_closer_has_lost_its_producer_state(scene: Scene) -> None:
     scene.produce()
     for machine in (closer, *scene.followers):
         machine.kill()
-    scene.damage.put_back(closer, TOPICS, older)
+    scene.damage.put_back(closer, TOPICS, older, lambda path: not path.endswith(PROGRESS_FILE))  # so it goes unnoticed
     for _ in range(2):
         scene.restart(closer)
         scene.wait(1_500)
