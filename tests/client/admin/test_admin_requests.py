@@ -479,7 +479,7 @@ async def test_only_the_offsets_that_are_missing_are_asked_for_again(cluster, at
 
 
 @in_client_time
-async def test_bounds_and_gaps_come_from_new_and_old_nodes_and_a_missing_leader_is_named(cluster):
+async def test_bounds_and_gaps_come_from_nodes_that_tell_them_and_a_missing_leader_is_named(cluster):
     list_offsets(cluster)
     newer = segments(OK)
     newer["topics"][0]["partitions"][0] |= {"has_gap_lists": True, "gap_firsts": [2], "gap_ends": [4]}
@@ -487,7 +487,7 @@ async def test_bounds_and_gaps_come_from_new_and_old_nodes_and_a_missing_leader_
 
     async with admin_client() as admin:
         assert await offset_queries.find_bounds(admin, [T0, T1]) == {T0: range(3, 10), T1: range(3, 11)}
-        assert [await offset_queries.find_gaps(admin, ["t"]) for _ in range(3)] == [{T1: [(2, 4)]}, {T1: [(0, 7)]}, {}]
+        assert [await offset_queries.find_gaps(admin, ["t"]) for _ in range(3)] == [{T1: [(2, 4)]}, {}, {}]
 
     assert sent(cluster, "DescribeTopicPartitions")[0] == {
         "topics": [{"name": "t"}],

@@ -3,7 +3,7 @@
 from itertools import pairwise
 from random import Random
 
-from walrusmq.client.offsets.gaps import count_between, gaps_around, joined, start_of_last
+from walrusmq.client.offsets.gaps import count_between, joined, start_of_last
 
 END = 24
 
@@ -26,8 +26,6 @@ def test_gaps_are_joined_counted_and_skipped_like_their_offsets():
         assert all(earlier[1] < later[0] for earlier, later in pairwise(gaps))
 
         used = sorted(set(range(END)) - offsets_in(gaps))
-        assert gaps_around([(offset, offset + 1) for offset in used], END) == gaps
-
         start, end = chance.randrange(END), chance.randrange(END)
         assert count_between(start, end, gaps) == sum(start <= offset < end for offset in used)
         assert [start_of_last(count + 1, END, gaps) for count in range(len(used))] == used[::-1]

@@ -188,21 +188,19 @@ async def test_a_commit_is_unknown_only_if_an_attempt_may_have_taken_effect(
 
 
 @pytest.mark.parametrize(
-    ("options", "codes", "call", "steps", "outcome"),
+    ("codes", "call", "steps", "outcome"),
     [
-        ({}, {}, "commit_transaction", "commit", "done"),
-        ({}, {}, "abort_transaction", "abort abort", "done"),
-        ({}, {"abort": [48]}, "abort_transaction", "abort commit", "ClientError: the transaction can't be aborted"),
-        ({}, {"abort": [53]}, "abort_transaction", "abort", UNKNOWN),
-        ({}, {"abort": [0, 90], "init": [90]}, "abort_transaction", "abort abort init", FENCED),
-        ({}, {}, "close", "abort abort", "done"),
-        ({"finish_unknown_commits": True}, {}, "begin_transaction", "commit", "done"),
-        ({"finish_unknown_commits": True}, {"commit": [53]}, "begin_transaction", "commit", UNKNOWN),
+        ({}, "commit_transaction", "commit", "done"),
+        ({}, "abort_transaction", "abort abort", "done"),
+        ({"abort": [48]}, "abort_transaction", "abort commit", "ClientError: the transaction can't be aborted"),
+        ({"abort": [53]}, "abort_transaction", "abort", UNKNOWN),
+        ({"abort": [0, 90], "init": [90]}, "abort_transaction", "abort abort init", FENCED),
+        ({}, "close", "abort abort", "done"),
     ],
 )
 @in_client_time
-async def test_a_commit_in_doubt_is_settled_as_the_next_call_asks(cluster, options, codes, call, steps, outcome):
-    async with producer_of(**options) as producer:
+async def test_a_commit_in_doubt_is_settled_as_the_next_call_asks(cluster, codes, call, steps, outcome):
+    async with producer_of() as producer:
         cluster.codes = {"commit": [LOST, 53]}
         await producer.begin_transaction()
         await producer.send("t", b"v")

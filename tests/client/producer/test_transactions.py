@@ -283,16 +283,6 @@ async def test_a_commit_in_doubt_is_aborted_unless_that_is_too_late(
     assert await read_values(bootstrap, topic, 1 + is_executed) == [b"in doubt"] * is_executed + [b"next"]
 
 
-@pytest.mark.parametrize("is_executed", [False, True])
-async def test_on_request_the_next_transaction_finishes_a_commit_in_doubt(
-    bootstrap: str, topic: str, protocol: str, is_executed: bool
-) -> None:
-    async with Producer(bootstrap, transactional_id=topic, finish_unknown_commits=True) as producer:
-        await leave_in_doubt(producer, topic, is_executed=is_executed)
-        await send_in_a_transaction(producer, topic, b"next")
-    assert await read_values(bootstrap, topic, 2) == [b"in doubt", b"next"]
-
-
 async def test_closing_does_not_commit_what_is_in_doubt(bootstrap: str, topic: str, protocol: str) -> None:
     async with Producer(bootstrap, transactional_id=topic) as producer:
         await leave_in_doubt(producer, topic, is_executed=False)

@@ -6,24 +6,13 @@ between a partition's segments, and WalrusMQ tells them to clients that ask.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 Gaps = Sequence[tuple[int, int]]
 """The first offset and the end of each range that lies in no segment of a partition, in order."""
 
 BEHIND_S = 30
 """A group counts as behind at this lag. Clients commit every 5 seconds by default, so a few seconds are normal."""
-
-
-def gaps_around(sealed: Iterable[tuple[int, int]], open_first_offset: int) -> Gaps:
-    """The gaps before the open segment, given the first offset and the end of each sealed one."""
-    gaps = []
-    reached = 0
-    for first, end in (*sealed, (open_first_offset, open_first_offset)):
-        if first > reached:
-            gaps.append((reached, first))
-        reached = end
-    return gaps
 
 
 def joined(*lists: Gaps) -> Gaps:

@@ -12,7 +12,7 @@ from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
-from walrusmq.client.offsets.gaps import Gaps, gaps_around
+from walrusmq.client.offsets.gaps import Gaps
 from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
@@ -200,17 +200,13 @@ async def find_gaps(cluster: Cluster, topics: Iterable[str]) -> dict[TopicPartit
             described = await _describe(cluster, request)
         except BrokerError:  # the topic has just been deleted, or another kind of broker refuses the question
             return {}
-        return {TopicPartition(topic, part.partition_index): _gaps(part) for part in described if part.segments}
+        return {
+            TopicPartition(topic, part.partition_index): list(zip(part.gap_firsts, part.gap_ends, strict=False))
+            for part in described
+            if part.has_gap_lists
+        }
 
     return {where: gaps for found in await asyncio.gather(*map(of_topic, set(topics))) for where, gaps in found.items()}
-
-
-def _gaps(partition: DescribeTopicPartitionsResponsePartition) -> Gaps:
-    """Nodes of 0.5.0 and earlier list all segments instead of the gaps."""
-    *sealed, last = partition.segments
-    if partition.has_gap_lists:
-        return list(zip(partition.gap_firsts, partition.gap_ends, strict=False))
-    return gaps_around(((segment.first_offset, segment.end_offset) for segment in sealed), last.first_offset)
 
 
 async def _describe(

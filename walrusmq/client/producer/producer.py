@@ -65,9 +65,6 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         transactional_id: Turns transactions on, so that all records must be sent inside a `transaction`. Starting
             fences any earlier producer with the same id.
         transaction_timeout_ms: How long a transaction may stay open before the broker aborts it.
-        finish_unknown_commits: After `OutcomeUnknown`, let the next transaction first retry the unanswered commit,
-            instead of raising an error. You then never learn the outcome, and sending the records again may duplicate
-            them.
         compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. For snappy and zstd, install
             WalrusMQ with its ``codecs`` extra.
         linger_ms: How long a record may wait for more records to fill its batch, up to half the delivery timeout.
@@ -97,7 +94,6 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         acks: str | int = "all",
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
-        finish_unknown_commits: bool = False,
         compression_type: str | None = "lz4",
         linger_ms: int = 0,
         batch_bytes: int = 512 << 10,
@@ -154,11 +150,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             if self._acks != -1:
                 raise ValueError('transactions need acks="all"')
             self._transactions = Transactions(
-                self._cluster,
-                self._accumulator,
-                transactional_id,
-                transaction_timeout_ms,
-                finish_unknown_commits=finish_unknown_commits,
+                self._cluster, self._accumulator, transactional_id, transaction_timeout_ms
             )
 
         self._sender: Sender | None = None

@@ -4,8 +4,7 @@ The caller decides whether to commit or abort, and a background task sends the r
 leaves a transaction half ended. If an abort times out, the next transaction finishes that abort first.
 
 If a commit times out, the transaction is *in doubt*, and the caller must commit again or abort. The commit is retried
-automatically only with ``finish_unknown_commits``, or if the transaction has consumers, which learn the outcome from
-their committed offsets.
+automatically only if the transaction has consumers, which learn the outcome from their committed offsets.
 """
 
 from __future__ import annotations
@@ -105,8 +104,6 @@ class Transactions:
         accumulator: Accumulator,
         transactional_id: str,
         timeout_ms: int,
-        *,
-        finish_unknown_commits: bool,
     ) -> None:
         if not isinstance(transactional_id, str) or not 0 < len(transactional_id.encode()) <= MAX_ID_BYTES:
             raise ValueError(f"transactional_id must be a string of 1 to {MAX_ID_BYTES} bytes")
@@ -122,7 +119,6 @@ class Transactions:
         """The latest transaction. Its commit can be repeated until the next transaction begins."""
 
         self._sender: BatchSender
-        self._finishes_unknown_commits = finish_unknown_commits
         self._cluster = cluster
         self._accumulator = accumulator
         self._identity = self.requests.identity
@@ -199,8 +195,7 @@ class Transactions:
         """
         last = self._last
         problem = None
-        must_ask_caller = self._fenced is None and not self._finishes_unknown_commits
-        if must_ask_caller and last is not None and last.is_in_doubt and not last.consumed:
+        if self._fenced is None and last is not None and last.is_in_doubt and not last.consumed:
             # The task that called commit was cancelled, but the commit may still be under way.
             if self._ending is not None and not self.requests.is_commit_late:
                 await asyncio.wait([self._ending])
