@@ -114,6 +114,9 @@ async def test_scram_rejects_an_impostor_broker(challenge: bytes, complaint: str
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
+        ((None, None, None, None), None),
+        ((None, None, None, "token"), Login("OAUTHBEARER", "", "", "token")),
+        ((None, "ada", "oysters", "token"), "go together"),
         (("PLAIN", None, None, None), None),
         (("PLAIN", None, None, "token"), Login("OAUTHBEARER", "", "", "token")),
         (("OAUTHBEARER", None, None, "token"), Login("OAUTHBEARER", "", "", "token")),
@@ -135,6 +138,24 @@ def test_the_arguments_give_a_whole_login_or_none(arguments, expected) -> None:
             Login.of(*arguments)
     else:
         assert Login.of(*arguments) == expected
+
+
+async def test_without_tls_a_password_is_sent_only_if_the_program_asks_for_plain(tmp_path) -> None:
+    ada = {"sasl_plain_username": "ada", "sasl_plain_password": PASSWORD}
+    async with node_with_logins(tmp_path / "usual") as node, Admin(node.bootstrap_servers, **ada):
+        assert {mechanism for (mechanism,), count in node.metrics.logins.items() if count} == {"SCRAM-SHA-256"}
+
+    async with node_with_logins(tmp_path / "plain", sasl_enabled_mechanisms="PLAIN") as node:
+        with pytest.raises(ConnectError, match=r"set sasl_mechanism to PLAIN \(without TLS, PLAIN shows the password"):
+            await Admin(node.bootstrap_servers, **ada).start()
+        assert not node.metrics.logins["PLAIN",]
+
+        async with Admin(node.bootstrap_servers, sasl_mechanism="PLAIN", **ada):
+            assert node.metrics.logins["PLAIN",]
+
+
+def test_with_tls_the_default_is_plain_which_hosted_brokers_require() -> None:
+    assert Admin(ssl_context=ssl.create_default_context(), **ADA)._cluster.login.mechanism == "PLAIN"
 
 
 async def fresh_token() -> str:

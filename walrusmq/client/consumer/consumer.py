@@ -119,6 +119,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         client_id: The client's name in the brokers' logs, metrics and quotas.
         ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
         sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+            For a password, the default is PLAIN with TLS, and SCRAM-SHA-256 without.
         sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
         sasl_plain_password: The password for PLAIN and SCRAM.
         sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
@@ -155,7 +156,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         rack: str | None = None,
         client_id: str = "walrusmq",
         ssl_context: ssl.SSLContext | None = None,
-        sasl_mechanism: str = "PLAIN",
+        sasl_mechanism: str | None = None,
         sasl_plain_username: str | None = None,
         sasl_plain_password: str | None = None,
         sasl_oauth_token_provider: TokenProvider | None = None,

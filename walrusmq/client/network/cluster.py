@@ -119,7 +119,7 @@ class Cluster:
         client_id: str,
         request_timeout_ms: int,
         ssl_context: ssl.SSLContext | None,
-        sasl_mechanism: str = "PLAIN",
+        sasl_mechanism: str | None = None,
         sasl_plain_username: str | None = None,
         sasl_plain_password: str | None = None,
         sasl_oauth_token_provider: TokenProvider | None = None,
@@ -130,7 +130,13 @@ class Cluster:
         self._custom_connect: Callable[[str, int], Awaitable[Connection]] | None = None
         self._client_id = client_id
 
-        self.login = Login.of(sasl_mechanism, sasl_plain_username, sasl_plain_password, sasl_oauth_token_provider)
+        self.login = Login.of(
+            sasl_mechanism,
+            sasl_plain_username,
+            sasl_plain_password,
+            sasl_oauth_token_provider,
+            has_tls=ssl_context is not None,
+        )
         if isinstance(bootstrap_servers, Servers):
             ssl_context = bootstrap_servers.ssl_context
             self.login = bootstrap_servers.login

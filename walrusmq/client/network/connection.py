@@ -269,9 +269,10 @@ class Connection(asyncio.BufferedProtocol):
         if not offered:
             raise LoginFailed("this port doesn't accept logins: check the port, or leave the sasl_ arguments out")
         if login.mechanism not in offered:
-            raise LoginFailed(
-                f"the broker doesn't offer {login.mechanism}: set sasl_mechanism to {' or '.join(offered)}"
-            )
+            advice = f"set sasl_mechanism to {' or '.join(offered)}"
+            if "PLAIN" in offered and login.tokens is None:
+                advice += " (without TLS, PLAIN shows the password to the network)"
+            raise LoginFailed(f"the broker doesn't offer {login.mechanism}: {advice}")
         await login.run(exchange)
 
     def _awaits_login(self) -> bool:

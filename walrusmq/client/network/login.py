@@ -16,6 +16,10 @@ from walrusmq.protocol.scram import SCRAM_MECHANISMS, Credential, ScramMechanism
 
 OAUTHBEARER = "OAUTHBEARER"
 MECHANISMS = ("PLAIN", *SCRAM_MECHANISMS, OAUTHBEARER)
+WITHOUT_TLS = "SCRAM-SHA-256"
+"""The default mechanism where PLAIN would show the password to the network. There is no fallback: whoever can change
+the broker's answer could ask for it.
+"""
 ITERATIONS = range(4096, 1_000_001)
 """The SCRAM iteration counts that we accept from a broker. With fewer, a fake broker could crack the password too
 cheaply. With more, it could waste our CPU time.
@@ -55,13 +59,21 @@ class Login:
 
     @classmethod
     def of(
-        cls, mechanism: str, username: str | None, password: str | None, tokens: TokenProvider | None = None
+        cls,
+        mechanism: str | None,
+        username: str | None,
+        password: str | None,
+        tokens: TokenProvider | None = None,
+        *,
+        has_tls: bool = False,
     ) -> Login | None:
         """Check a client's arguments. None if it doesn't log in. Raises ValueError."""
-        if mechanism not in MECHANISMS:
+        if mechanism not in (None, *MECHANISMS):
             raise ValueError(f"sasl_mechanism must be one of {', '.join(MECHANISMS)}, not {mechanism!r}")
-        if username is None and password is None and mechanism == "PLAIN":
+        if username is None and password is None and mechanism in (None, "PLAIN"):
             return None if tokens is None else cls(OAUTHBEARER, "", "", tokens)
+
+        mechanism = mechanism or ("PLAIN" if has_tls else WITHOUT_TLS)
         if (mechanism == OAUTHBEARER) != (tokens is not None):
             raise ValueError(f'sasl_oauth_token_provider and sasl_mechanism="{OAUTHBEARER}" go together')
         if tokens is None and not (username and password):
