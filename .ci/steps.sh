@@ -126,9 +126,6 @@ install_python() {
 install_conda_programs() {
   command -v weed >/dev/null || from_conda "$tools/seaweedfs" seaweedfs || true
   command -v actionlint >/dev/null || from_conda "$tools/actionlint" actionlint || true
-  # tests/client/consumer/test_loop_exits.py runs on each Python that we claim.
-  local version
-  for version in $(sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml); do install_python "$version"; done
   from_conda "$tools/kubernetes" kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd coredns || true
 }
 

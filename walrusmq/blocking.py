@@ -11,7 +11,7 @@ import contextvars
 import inspect
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
@@ -32,7 +32,7 @@ from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS
 from walrusmq.client.share.records import ShareRecord
 from walrusmq.client.threads.client_thread import Call, ClientThread
 from walrusmq.client.threads.exit_hook import Exit
-from walrusmq.client.threads.user_threads import call_in_thread, iterate, process_in_threads
+from walrusmq.client.threads.user_threads import BlockingLoop, call_in_thread, iterate, process_in_threads
 
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
 
@@ -379,19 +379,20 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         if self._is_in_listener():
             raise inside_a_listener()
 
+    def close(self) -> None:
+        """Commit what has been handled, leave the group, and disconnect. See `walrusmq.client.Consumer.close`."""
+        self._close(partial(self._client._close, sys.exception()))  # the client's thread can't see that exception
+
+    stop = close
+
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._refuse_in_listener()
-        self._client._note_closing_error(sys.exception())  # the client's thread can't see this thread's exception
         super()._close(close)
 
     def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
         """Run one read. If Ctrl-C keeps its records from reaching the caller, the next read returns them."""
         self._refuse_in_listener()
-        self._client._record_caller(threading.current_thread())
         return self._run(read(), partial(self._client._give_back, threading.current_thread()))
-
-    def _iterate(self, iterator: AsyncIterator[R]) -> Iterator[R]:
-        return self._client._watch_loop(iterate(iterator, self._read), threading.current_thread())
 
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
     end_offsets = waiting(AsyncConsumer.end_offsets)
@@ -410,17 +411,18 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
     paused = passing_on(AsyncConsumer.paused)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
-        return self._iterate(aiter(self._client))
+        return iterate(self._client, self._read)
 
     def read(self, *, until: str) -> Iterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return self._iterate(self._client.read(until=until))
+        return BlockingLoop(self._client.read(until=until), self._read)
 
     def batches(
         self, max_records: int | None = None, *, max_wait_ms: float | None = None, max_bytes: int | None = None
     ) -> Iterator[list[Record[K, V]]]:
         """Read records in batches. See `walrusmq.client.Consumer.batches`."""
-        return self._iterate(self._client.batches(max_records, max_wait_ms=max_wait_ms, max_bytes=max_bytes))
+        batches = self._client.batches(max_records, max_wait_ms=max_wait_ms, max_bytes=max_bytes)
+        return BlockingLoop(batches, self._read)
 
     def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""

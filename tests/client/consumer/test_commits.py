@@ -92,23 +92,6 @@ async def test_the_record_in_progress_is_never_committed(bootstrap, topic, read,
     assert await committed(bootstrap, topic) == 2
 
 
-async def test_break_counts_as_handled_only_when_the_block_ends_well(bootstrap, topic, caplog):
-    await fill_one_by_one(bootstrap, topic)
-    async with member(bootstrap, topic) as consumer:
-        async for _ in consumer:
-            break
-    assert await committed(bootstrap, topic) == 1
-    async with member(bootstrap, topic) as consumer:
-        async for _ in consumer:
-            break
-        await consumer.close()
-    assert "call commit() before closing" not in caplog.text
-    async with member(bootstrap, topic) as consumer:
-        await consumer.getone()
-    assert f"will get {topic}-0 from offset 1 again: call commit() before closing" in caplog.text
-    assert await committed(bootstrap, topic) == 1
-
-
 @pytest.mark.parametrize("read", ["loop", "getone"])
 async def test_tasks_that_share_a_consumer_do_not_finish_each_others_records(bootstrap, topic, read):
     await fill_one_by_one(bootstrap, topic)
@@ -316,7 +299,7 @@ with consumer:
     "break": """
 with consumer:
     for record in consumer:
-        if record.offset == 1:
+        if record.offset == 2:
             break
 """,
     "Ctrl-C strikes while a record is on its way": """

@@ -186,6 +186,7 @@ async def test_a_record_that_cannot_be_deserialized_is_never_skipped_automatical
     where = TopicPartition(topic, 0)
     async with Consumer(bootstrap, topic, group=topic, value_deserializer=int) as consumer:
         assert [record.value for record in await anext(consumer.batches())] == [1, None]
+        await consumer.commit()
         for read in (consumer.getone, lambda: anext(aiter(consumer)), lambda: anext(consumer.read(until="end"))):
             with pytest.raises(Unreadable, match="at offset 2: the deserializer raised ValueError"):
                 await read()

@@ -64,8 +64,8 @@ async def test_a_batch_that_has_its_bytes_doesnt_wait(bootstrap, topic, max_byte
 
 
 @pytest.mark.parametrize("is_blocking", [False, True])
-@pytest.mark.parametrize(("ending", "expected"), [("break", 12), ("error", 6), ("caught error", 6)])
-async def test_a_batch_counts_as_handled_only_as_a_whole(bootstrap, topic, ending, expected, is_blocking):
+@pytest.mark.parametrize("ending", ["break", "error", "caught error"])
+async def test_a_batch_counts_as_handled_only_as_a_whole(bootstrap, topic, ending, is_blocking):
     await fill(bootstrap, topic, 16, 4)
     caught = [OSError] if ending == "caught error" else []
 
@@ -90,7 +90,7 @@ async def test_a_batch_counts_as_handled_only_as_a_whole(bootstrap, topic, endin
 
     with suppress(OSError):
         await (asyncio.to_thread(insert) if is_blocking else insert_with_asyncio())
-    assert await committed(bootstrap, topic) == expected
+    assert await committed(bootstrap, topic) == 6
 
 
 async def test_the_batch_of_a_task_that_fails_comes_again(bootstrap, topic):

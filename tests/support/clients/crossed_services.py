@@ -172,6 +172,7 @@ class Service:
         if self.case.read in LOOPS:
             async for records in LOOPS[self.case.read](consumer):
                 if self._store(records):
+                    await consumer.commit()
                     return True
             return self.case.read != "to_end"
 
@@ -200,6 +201,7 @@ class Service:
         if self.case.read in LOOPS:
             for records in LOOPS[self.case.read](consumer):
                 if self._store(records):
+                    consumer.commit()
                     return True
             return self.case.read != "to_end"
 

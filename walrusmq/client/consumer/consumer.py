@@ -8,7 +8,7 @@ import logging
 import re
 import ssl
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
 
@@ -23,9 +23,10 @@ from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, D
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
 from walrusmq.client.consumer.group.membership import Group, GroupSettings
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.loops import Loop
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.preferred_replicas import check_rack
-from walrusmq.client.consumer.progress import Holder, current_holder
+from walrusmq.client.consumer.progress import Holder
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.transactional_offsets import Consumed
@@ -68,7 +69,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     With ``group``, the members of the group divide the partitions among them, and reading resumes where the group left
     off. Only *handled* records are committed. A record counts as handled once you ask for the next record, or call
-    `commit`. The three rebalance callbacks may be plain or async functions.
+    `commit`. Leaving a loop doesn't count, whether by ``break`` or by an exception: the next loop begins with the same
+    record. The three rebalance callbacks may be plain or async functions.
 
     Args:
         bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
@@ -91,9 +93,6 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         enable_auto_commit: Whether to commit handled records periodically, when a partition moves to another member,
             and on close. If False, only `commit` and transactions commit.
         auto_commit_interval_ms: The time between periodic commits.
-        commit_last_record: Whether `close` counts the last record that its caller received as handled. It never does
-            while an exception is in progress. But if you catch a record's exception and close afterwards, that record
-            is skipped.
         commit_metadata: A text that `commit` and the automatic commits store with each offset.
         assignors: The strategies that divide the partitions among the members, in order of preference:
             ``"cooperative-sticky"``, ``"sticky"``, ``"range"`` or ``"roundrobin"``. With ``group_protocol="consumer"``,
@@ -141,7 +140,6 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         isolation_level: IsolationLevel = "read_committed",
         enable_auto_commit: bool = True,
         auto_commit_interval_ms: int = 5_000,
-        commit_last_record: bool = False,
         commit_metadata: str = "",
         assignors: Sequence[str] = DEFAULT_ASSIGNORS,
         on_assigned: Listener | None = None,
@@ -171,7 +169,6 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             bootstrap_servers = list(bootstrap_servers)
 
         self._group_id = group
-        self._commits_last_record = commit_last_record
         self._isolation = isolation_of(isolation_level)
         self._rack = check_rack(rack)
         self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
@@ -258,16 +255,19 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """Commit what has been handled, call ``on_revoked``, leave the group, and disconnect.
 
         The last record that you got isn't committed, so the group gets it again. If you have handled that record, call
-        `commit` first, or use ``commit_last_record``. A running `process` is cut short: see `stop_processing`.
+        `commit` first. A running `process` is cut short: see `stop_processing`.
         """
+        await self._close(sys.exception())
+
+    async def _close(self, error: BaseException | None) -> None:
+        """``error`` is the exception that the program is handling."""
         if self._cluster.is_forked:
             return
         self._listeners.refuse_inside()
         self._cluster.check_caller()
 
-        self._note_closing_error(sys.exception())
-        if self._commits_last_record and self._reader is not None and self._group is not None:
-            self._reader.progress.finish()
+        if error is None:
+            self._warn_of_unfinished()
 
         async with self._closing:
             if self._reader is not None:
@@ -280,10 +280,19 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 self._group = None
                 await self._disconnect()
 
-    def _note_closing_error(self, error: BaseException | None) -> None:
-        """Ignore ``commit_last_record`` during an exception, which may have interrupted the work on that record."""
-        if error is not None:
-            self._commits_last_record = False
+    def _warn_of_unfinished(self) -> None:
+        """Name the records that the program may have handled, but that stay uncommitted."""
+        reader = self._reader
+        if reader is None or self._group is None or self._settings.auto_commit_interval_ms is None:
+            return
+
+        for position in reader.fetcher.positions.values():
+            if (position.hand or position.claims) and position.committable != position.next_offset:
+                log.warning(
+                    "group %s will get %s from offset %s again: if that was handled, call commit() before you leave"
+                    " the loop or close the consumer, or end the loop with stop_processing()",
+                    *(self._group_id, position, position.committable),
+                )
 
     async def _disconnect(self) -> None:
         for watch in self._watches:
@@ -303,25 +312,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._note_closing_error(error)
-        if error is None and self._reader is not None:
-            self._reader.progress.finish_loop()
-            commits = self._group is not None and self._settings.auto_commit_interval_ms is not None
-            if commits and not self._commits_last_record:
-                self._warn_of_unfinished(self._reader)
-        await self.close()
-
-    def _warn_of_unfinished(self, reader: Reader) -> None:
-        """Warn of records that stay uncommitted although the ``with`` block ended without an exception.
-
-        They can't be committed, because the block may have caught an exception while it handled them.
-        """
-        for position in reader.fetcher.positions.values():
-            if position.is_in_progress and position.committable != position.next_offset:
-                log.warning(
-                    "group %s will get %s from offset %s again: call commit() before closing if that was handled",
-                    *(self._group_id, position, position.committable),
-                )
+        await self._close(error)
 
     @bounded
     async def assign(self, partitions: Iterable[TopicPartition]) -> None:
@@ -336,13 +327,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return set(self._require_reader().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._watch_loop(self._present_each(self._begin_read().each(self._calls.loops.watch())))
+        return self._begin_loop(self._present_each(self._begin_read().each(self._calls.loops.watch())))
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return self._watch_loop(self._present_each(self._until(until)))
+        return Loop(self._present_each(self._until(until)), self._begin_loop)
 
-    async def _until(self, until: str) -> AsyncIterator[Record]:
+    async def _until(self, until: str) -> AsyncGenerator[Record]:
         _check_until(until)
         stops = self._calls.loops
         async for record in self._begin_read().each_until_end():
@@ -350,12 +341,12 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 stops.warn_of_ignoring('read(until="end")')
             yield record
 
-    def _watch_loop(self, iterator: T, holder: Holder | None = None) -> T:
-        return iterator if self._reader is None else self._reader.progress.watch(iterator, holder or current_holder())
-
-    def _record_caller(self, holder: Holder) -> None:
-        if self._reader is not None:
-            self._reader.progress.record_caller(holder)
+    def _begin_loop(self, iterator: T) -> T:
+        reader = self._begin_read()
+        self._cluster.check_caller()
+        if self._member is not None:
+            reader.progress.begin_loop(iterator)
+        return iterator
 
     def _give_back(self, holder: Holder) -> None:
         if self._reader is not None:
@@ -375,26 +366,26 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
         ...     async for records in consumer.batches():
         ...         print(len(records))
-        ...         break
+        ...         consumer.stop_processing()
         1
         """
         if max_records is not None:
             check_positive(max_records=max_records)
 
         if max_wait_ms is not None:
-            return self._watch_loop(self._gather(BatchLimits.of(max_records, max_wait_ms, max_bytes)))
+            return Loop(self._gather(BatchLimits.of(max_records, max_wait_ms, max_bytes)), self._begin_loop)
         if max_bytes is not None:
             raise ValueError("max_bytes needs max_wait_ms: pass max_wait_ms=0 for batches that don't wait")
-        return self._watch_loop(self._batches(max_records))
+        return Loop(self._batches(max_records), self._begin_loop)
 
-    async def _gather(self, limits: BatchLimits) -> AsyncIterator[list[Record[K, V]]]:
+    async def _gather(self, limits: BatchLimits) -> AsyncGenerator[list[Record[K, V]]]:
         gatherer = Gatherer(self._begin_read(), limits, None if self._is_plain else self._deserializers)
         is_stopped = self._calls.loops.watch()
         while records := await gatherer.next_batch(is_stopped):
             yield records
             self._begin_read()
 
-    async def _batches(self, max_records: int | None) -> AsyncIterator[list[Record[K, V]]]:
+    async def _batches(self, max_records: int | None) -> AsyncGenerator[list[Record[K, V]]]:
         is_stopped = self._calls.loops.watch()
         while True:
             position = await self._begin_read().poll(is_stopped=is_stopped)
@@ -441,10 +432,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             return records
         return self._deserializers.of_all(records, self._position(TopicPartition(*records[0][:2])))
 
-    def _present_each(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+    def _present_each(self, records: AsyncGenerator[Record]) -> AsyncGenerator[Record[Any, Any]]:
         return records if self._is_plain else self._deserialize_each(records)
 
-    async def _deserialize_each(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+    async def _deserialize_each(self, records: AsyncIterator[Record]) -> AsyncGenerator[Record[Any, Any]]:
         async for record in records:
             if presented := self._present_records([record]):
                 yield presented[0]
@@ -501,6 +492,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         outage_errors = check_error_types(outage_errors)
 
         reader = self._begin_read()
+        self._cluster.check_caller()
+        if self._member is not None:
+            reader.progress.repeat_unfinished()
+
         attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, retries, outage_errors)
         rules = Rules(
             concurrency=concurrency,

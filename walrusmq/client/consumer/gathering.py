@@ -116,7 +116,6 @@ class Gatherer:
         return any(part.first.offset in position.waited for position, part in self._parts.items())
 
     async def _wait_for_change(self, timeout_s: float) -> None:
-        """A timeout would throw into the task, and `WatchedLoop` can't see the caller's loop during a throw."""
         timer = self._reader.loop.call_later(timeout_s, self._fetcher.notify)
         try:
             await self._fetcher.change()

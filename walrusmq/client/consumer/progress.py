@@ -4,20 +4,22 @@ The task or thread that got a record is its *holder*. The record is *in progress
 or calls ``commit()``, and is then *handled*. An exception, a cancellation or a signal never marks a record as handled.
 If another task reads meanwhile, the first holder keeps its records in progress through a *claim*. So does the holder
 of a batch from several partitions.
+
+Nor does leaving a loop mark a record: a ``break`` may come before the work or after it. So in a group, the next read
+after a loop, and the first read of a loop, *repeat* the caller's records in progress.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
 import weakref
 from collections.abc import Iterator
 from contextvars import ContextVar
-from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.fetcher import Fetcher
-from walrusmq.client.consumer.loop_exits import WatchedLoop
 from walrusmq.client.consumer.positions import Position
 from walrusmq.client.handlers import (
     described,
@@ -25,7 +27,6 @@ from walrusmq.client.handlers import (
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.runtime.timing import clocks
 
-T = TypeVar("T")
 Holder = asyncio.Task[Any] | threading.Thread
 
 THREAD: ContextVar[threading.Thread | None] = ContextVar("thread", default=None)
@@ -34,6 +35,8 @@ _PARENT: ContextVar[Holder | None] = ContextVar("parent", default=None)
 """The task that last read. Its child tasks, such as that of `asyncio.wait_for`, count as the same reader."""
 _watched: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 _crashed: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+
+log = logging.getLogger("walrusmq.client")
 
 
 class Claim(NamedTuple):
@@ -66,12 +69,57 @@ class HandedRecords:
         """When the program last asked for records or got some, give or take a partition's turn."""
         self._fetcher = fetcher
         self._holder: Holder | None = None
-        self._ended_loop: tuple[WatchedLoop, int] | None = None
-        """The holder's finished ``for`` loop, and `Position.at` when it finished. If that index has changed since, an
-        outer loop has read more records.
-        """
         self._claims: dict[Holder, Claim] = {}
-        self._loops: dict[Holder, WatchedLoop] = {}
+        self._loops: weakref.WeakKeyDictionary[Holder, weakref.ref[object]] = weakref.WeakKeyDictionary()
+        """The iterator of each holder's newest loop. Python frees it when the loop is left."""
+        self._last_repeat: tuple[TopicPartition, int] | None = None
+
+    def begin_loop(self, iterator: object) -> None:
+        """Note that the caller begins a loop in a group."""
+        self.repeat_unfinished()
+        if self._holder is not None:
+            self._loops[self._holder] = weakref.ref(iterator)
+
+    def ask_for_more(self) -> None:
+        """Mark the caller's records as handled, unless they come from a loop that it has left."""
+        if self._loops and (self._has_left_loop(current_holder()) or self._has_left_loop(_PARENT.get())):
+            self.repeat_unfinished()
+        self.finish()
+
+    def _has_left_loop(self, holder: Holder | None) -> bool:
+        return holder is not None and (iterator := self._loops.get(holder)) is not None and iterator() is None
+
+    def repeat_unfinished(self) -> None:
+        """Go back to the caller's records in progress, and to those of tasks and threads that have ended."""
+        self._take_over()
+        callers = [holder for holder in (self._holder, _PARENT.get()) if holder is not None]
+        for holder in filter(self._has_left_loop, callers):
+            del self._loops[holder]
+
+        if self.position is not None and self.position.hand:
+            self._repeat(self.position)
+        for holder in list(self._claims):
+            if holder in callers or _has_ended(holder):
+                self._end_claim(holder, is_handled=False)
+
+    def _repeat(self, position: Position) -> None:
+        """A commit of explicit offsets says that the records before them are handled."""
+        finished = position.finished
+        next_offset = position.next_offset
+        assert finished is not None and next_offset is not None, "the position has handed out records"  # noqa: PT018
+
+        offset = max(finished, position.min_commit)
+        if offset >= next_offset:
+            return
+
+        if self._last_repeat != (position.where, offset):  # a program may retry one record for hours
+            self._last_repeat = position.where, offset
+            log.warning(
+                "reading %s from offset %d again, since that record was left unfinished: if it was handled,"
+                " call commit() before you leave a loop or begin another",
+                *(position, offset),
+            )
+        self._move(position, offset)
 
     def begin(self, position: Position) -> None:
         """Make the caller the holder of the records that this position hands out next."""
@@ -95,8 +143,6 @@ class HandedRecords:
         """Mark the caller's records as handled."""
         self._take_over()
         self._finish_last()
-        if isinstance(self._holder, asyncio.Task):
-            self.record_caller(self._holder)
         if self._claims:
             self._settle_claims()
         if _PARENT.get() is not self._holder:
@@ -104,7 +150,6 @@ class HandedRecords:
 
     def _finish_last(self) -> None:
         position = self.position
-        self._ended_loop = None
         if position is not None:
             position.hand = 0
             if not position.is_amid_batch:
@@ -130,13 +175,16 @@ class HandedRecords:
     def _settle_claims(self) -> None:
         """End the caller's claims, and those of tasks and threads that have ended."""
         for holder in list(self._claims):
-            if _has_failed(holder) or holder in (self._holder, _PARENT.get()) or _has_ended(holder):
-                self._end_claim(holder)
+            if holder in (self._holder, _PARENT.get()):
+                self._end_claim(holder, is_handled=not _has_failed(holder))
+            elif _has_ended(holder) or _has_failed(holder):
+                # A task that only fetched a record has passed it on. One with a loop has left that loop.
+                self._end_claim(holder, is_handled=not _has_failed(holder) and holder not in self._loops)
 
-    def _end_claim(self, holder: Holder) -> None:
+    def _end_claim(self, holder: Holder, *, is_handled: bool) -> None:
         for position in self._claims.pop(holder).positions:
-            if holder in position.claims and _has_failed(holder):
-                self.rewind(position)
+            if holder in position.claims and not is_handled:
+                self._repeat(position)
             position.claims.pop(holder, None)
             self._fetcher.recheck(position)
 
@@ -151,46 +199,12 @@ class HandedRecords:
     def rewind(self, position: Position) -> None:
         """Go back to the first record that is in progress."""
         if position.is_in_progress:
-            position.move(position.finished)
-            self._fetcher.recheck(position)
-            self.advanced.set()
+            self._move(position, position.finished)
 
-    def watch(self, iterator: T, holder: Holder | None) -> T:
-        """Notice if ``holder`` leaves its loop over this iterator with ``break`` or ``return``.
-
-        Only its newest loop counts: the ``break`` of an outer loop says nothing about the record of an inner one.
-        """
-        if holder is not None:
-            self._loops[holder] = WatchedLoop(iterator, partial(self._end_loop, holder))
-        return iterator
-
-    def record_caller(self, holder: Holder) -> None:
-        """Remember which statement is asking ``holder``'s iterator for records. Call this in the holder's thread."""
-        if (loop := self._loops.get(holder)) is not None:
-            loop.record_caller()
-
-    def _end_loop(self, holder: Holder, loop: WatchedLoop) -> None:
-        if self._loops.get(holder) is loop:
-            self._loops.pop(holder, None)
-            if holder is self._holder:
-                self._ended_loop = loop, self._count_handed()
-
-    def _count_handed(self) -> int:
-        return 0 if (position := self.position) is None else position.at
-
-    def finish_loop(self) -> None:
-        """Mark the last record as handled if its loop ended with ``break`` or ``return``.
-
-        The consumer calls this when its ``with`` block ends without an exception.
-        """
-        if self._ended_loop is None:
-            return
-        loop, handed_records = self._ended_loop
-        is_cancelled = isinstance(self._holder, asyncio.Task) and self._holder.cancelling()
-        if handed_records == self._count_handed() and not is_cancelled and loop.has_ended_with_break():
-            self._finish_last()
-            if self._holder in self._claims:
-                self._end_claim(self._holder)
+    def _move(self, position: Position, offset: int | None) -> None:
+        position.move(offset)
+        self._fetcher.recheck(position)
+        self.advanced.set()
 
     def holdups(self) -> Iterator[Holdup]:
         """The first record in progress of each holder."""

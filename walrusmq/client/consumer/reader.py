@@ -11,7 +11,7 @@ import contextlib
 import logging
 import math
 import sys
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping
 from functools import partial
 
 from walrusmq.client.consumer.fetcher import Fetcher
@@ -78,7 +78,7 @@ class Reader:
         if now - self.progress.read_at >= FIRST_WARNING_S:  # a program that blocks can't be named any earlier
             self.stalls.warn()
 
-        self.progress.finish()
+        self.progress.ask_for_more()
         self.progress.read_at = now
 
     async def _end_turn(self) -> None:
@@ -163,7 +163,7 @@ class Reader:
         position.begin(record.offset)
         return record
 
-    async def each(self, is_stopped: IsStopped) -> AsyncIterator[Record]:
+    async def each(self, is_stopped: IsStopped) -> AsyncGenerator[Record]:
         """All records, one by one, until a stop."""
         while True:
             position = await self.poll(is_stopped=is_stopped)

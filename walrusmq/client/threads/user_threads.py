@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import inspect
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import wait
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -21,6 +21,8 @@ from walrusmq.client.threads.handler_threads import HandlerThreads
 from walrusmq.runtime.work.tasks import shielded
 
 R = TypeVar("R")
+Read = Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]
+"""Runs one step of a loop in the client's event loop."""
 
 
 def call_in_thread(call: Callable[[R], object], argument: R) -> None:
@@ -36,16 +38,37 @@ def call_in_thread(call: Callable[[R], object], argument: R) -> None:
         raise WrongHandler("a function with yield does nothing when it is called: give the client a plain function")
 
 
-def iterate(iterator: AsyncIterator[R], read: Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]) -> Iterator[R]:
-    """Go through an asynchronous iterator. ``read`` runs each step in the client's event loop."""
+def iterate(items: AsyncIterable[R], read: Read) -> Iterator[R]:
+    """One loop over asynchronous items."""
+    iterator: AsyncIterator[R] | None = None
 
     async def advance() -> tuple[R] | None:
-        async for item in iterator:
-            return (item,)
-        return None
+        nonlocal iterator
+        if iterator is None:
+            iterator = aiter(items)
+        try:
+            return (await anext(iterator),)
+        except StopAsyncIteration:
+            return None
 
     while (found := read(advance)) is not None:
         yield found[0]
+
+
+class BlockingLoop(Iterator[R]):
+    """The blocking side of a `Loop`: each ``for`` begins a new loop over the same items."""
+
+    def __init__(self, items: AsyncIterable[R], read: Read) -> None:
+        self._items = items
+        self._read = read
+        self._latest: Iterator[R] | None = None
+
+    def __iter__(self) -> Iterator[R]:
+        self._latest = iterate(self._items, self._read)
+        return self._latest
+
+    def __next__(self) -> R:
+        return next(self._latest or iter(self))
 
 
 def process_in_threads(

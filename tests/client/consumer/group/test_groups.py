@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from contextlib import closing, suppress
 
 import pytest
 from aiokafka import AIOKafkaConsumer
@@ -10,7 +9,6 @@ from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from support.clients.own import fill
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, until
 
-from walrusmq import blocking
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition
 from walrusmq.client.consumer.group import membership
 from walrusmq.protocol.error_codes import ErrorCode
@@ -35,7 +33,7 @@ async def test_members_come_and_go_and_each_record_is_handled(bootstrap: str, to
                 handled[record.value] += 1
                 share -= 1
                 if not share or len(handled) == 600:
-                    return
+                    consumer.stop_processing()
 
     async with asyncio.TaskGroup() as members:
         for share in (100, 100, 1000):
@@ -64,7 +62,7 @@ async def test_a_record_is_redelivered_if_its_handler_raises(bootstrap: str, top
     async with quick(bootstrap, topic) as consumer:
         async for record in consumer:
             assert record.offset == 4
-            break
+            consumer.stop_processing()
     async with quick(bootstrap, topic) as consumer:
         assert (await consumer.getone()).offset == 5
 
@@ -249,35 +247,3 @@ async def test_an_offset_in_an_open_transaction_is_waited_for_without_a_rebalanc
         pending.clear()
         assert (await consumer.getone()).partition == 0
         assert consumer._member.generation == generation
-
-
-@pytest.mark.parametrize("raises", [False, True])
-@pytest.mark.parametrize("ending", ["with", "close", "blocking close"])
-async def test_on_request_closing_commits_the_last_record_unless_it_raised(
-    bootstrap: str, topic: str, ending: str, raises: bool
-) -> None:
-    def handle(record: object) -> None:
-        if raises:
-            raise LookupError(record)
-
-    def read_blocking() -> None:
-        with closing(blocking.Consumer(bootstrap, topic, group=topic, commit_last_record=True)) as consumer:
-            consumer.start()
-            handle([consumer.getone() for _ in range(2)])
-
-    await fill(bootstrap, topic, 3, partitions=1)
-    consumer = quick(bootstrap, topic, commit_last_record=True)
-    with suppress(LookupError):
-        if ending == "with":
-            async with consumer:
-                handle([await consumer.getone() for _ in range(2)])
-        elif ending == "close":
-            await consumer.start()
-            try:
-                handle([await consumer.getone() for _ in range(2)])
-            finally:
-                await consumer.close()
-        else:
-            await asyncio.to_thread(read_blocking)
-    async with Admin(bootstrap) as admin:
-        assert await admin.group_offsets(topic) == {(topic, 0): 1 if raises else 2}

@@ -432,8 +432,6 @@ def commits(group):
         ({}, "quietly", False, True),
         ({}, "commit", True, False),
         ({}, "error", False, False),
-        ({"commit_last_record": True}, "quietly", True, False),
-        ({"commit_last_record": True}, "error", False, False),
         ({"enable_auto_commit": False}, "quietly", False, False),
     ],
 )
