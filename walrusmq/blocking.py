@@ -392,6 +392,7 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
     def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
         """Run one read. If Ctrl-C keeps its records from reaching the caller, the next read returns them."""
         self._refuse_in_listener()
+        self._client._note_reader()
         return self._run(read(), partial(self._client._give_back, threading.current_thread()))
 
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)

@@ -336,9 +336,9 @@ async def test_a_blocking_program_commits_only_what_it_has_handled(bootstrap, to
 async def test_a_member_that_is_dropped_while_its_commit_waits_commits_nothing(bootstrap, topic, monkeypatch):
     sent, send = [], committer.Committer._send_to_their_topics
 
-    def send_after_the_drop(self, offsets, ids):
+    def send_after_the_drop(self, *given):
         self._member.generation = -1
-        return send(self, offsets, ids)
+        return send(self, *given)
 
     async def note_commit(_, request, commits, *rest):
         sent.append(request)

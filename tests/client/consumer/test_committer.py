@@ -14,6 +14,7 @@ from walrusmq.client import BrokerError, ConnectError, TopicPartition
 from walrusmq.client.consumer.committer import Committer
 from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, NO_GENERATION, Membership
 from walrusmq.client.consumer.positions import Position
+from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
@@ -87,7 +88,7 @@ class Member:
 
         self._client = Cluster(ADDRESS, client_id="test", request_timeout_ms=500, ssl_context=None)
         self.fetcher = IdleFetcher(self._client, None, 0, None)
-        self.committer = Committer(self._client, self.membership, self.fetcher, interval_ms)
+        self.committer = Committer(self._client, self.membership, self.fetcher, Enqueued(), interval_ms)
 
         self.first = Position(FIRST, topic_id, 0, 0)
         self.second = Position(SECOND, topic_id, 0, 0)
@@ -102,6 +103,12 @@ class Member:
     async def __aexit__(self, *_):
         self.resolving.cancel()
         await self._client.close()
+
+    async def commit(self, offsets=None):
+        await (self.committer.commit(offsets) if offsets else self.committer.commit_handled(is_listener=False))
+
+    async def release(self):
+        await self.committer.commit_before_release(await self.committer.prepare_release(1))
 
     async def beat(self, count=1):
         """Let some heartbeats pass, which are half a second apart."""
@@ -173,10 +180,10 @@ async def test_without_an_interval_only_a_call_commits_and_it_covers_all_partiti
     async with Member(interval_ms=None) as member:
         member.first.move(1)
         await member.beat()
-        await member.committer.commit_before_release()
+        await member.release()
         assert not commits(cluster)
 
-        await member.committer.commit(None)
+        await member.commit()
 
     assert commits(cluster) == [{0: 1, 1: 0}]
     assert cluster.asked[-1].request.topics[0].partitions[0].committed_metadata == "m"
@@ -189,7 +196,7 @@ async def test_a_member_outside_its_group_commits_as_soon_as_it_is_back(cluster)
         member.membership.generation = NO_GENERATION
         await member.beat(2)
         with pytest.raises(BrokerError, match="another member reads it now"):
-            await member.committer.commit(None)
+            await member.commit()
 
         member.membership.generation = 1
         await member.beat()
@@ -225,7 +232,7 @@ async def test_an_automatic_commit_raises_if_the_broker_takes_no_commits(cluster
         member.first.move(1)
 
         with pytest.raises(ConnectError, match="doesn't offer OffsetCommit"):
-            await member.committer.commit_before_release()
+            await member.release()
 
 
 @in_client_time
@@ -236,7 +243,7 @@ async def test_the_commit_before_a_release_retries_the_partitions_that_were_refu
         member.first.move(1)
         member.second.move(2)
 
-        await member.committer.commit_before_release()
+        await member.release()
 
     assert commits(cluster) == [{0: 1, 1: 2}, {0: 1}, {0: 1}, {0: 1}]
 
@@ -246,7 +253,7 @@ async def test_a_commit_gives_up_within_the_request_timeout(cluster):
     cluster.script("OffsetCommit", *[reply(ErrorCode.REBALANCE_IN_PROGRESS)] * 50, STORED)
     async with Member() as member:
         with pytest.raises(BrokerError, match="REBALANCE_IN_PROGRESS"):
-            await member.committer.commit(None)
+            await member.commit()
 
     assert 0 < elapsed_s() <= 0.5
 
@@ -259,7 +266,7 @@ async def test_a_refused_commit_is_repeated_only_if_the_members_own_join_has_out
     cluster.script("OffsetCommit", reply(code))
     cluster.delays_s["OffsetCommit"] = 0.01
     async with Member() as member:
-        committing = await started(member.committer.commit(None))
+        committing = await started(member.commit())
         member.membership.generation = 1
 
         with pytest.raises(BrokerError, match=code.name):
@@ -290,7 +297,7 @@ async def test_an_automatic_commit_makes_up_for_a_call_that_was_cancelled_in_the
 
         waiting.cancel()
         await member.committer.wait_for_pending()
-        await member.committer.commit_before_release()
+        await member.release()
 
     assert commits(cluster) == [{1: 1}, {0: 5}]
 
@@ -330,7 +337,7 @@ async def test_losing_a_partition_fails_a_commit_unless_its_offset_is_stored(clu
     async with Member() as member:
         member.first.move(1)
         member.second.move(2)
-        committing = await started(member.committer.commit(offsets))
+        committing = await started(member.commit(offsets))
 
         member.fetcher.remove(lost)
 
@@ -343,7 +350,7 @@ async def test_losing_a_partition_fails_a_commit_unless_its_offset_is_stored(clu
 async def test_losing_a_partition_without_new_records_fails_no_commit(cluster):
     cluster.script("OffsetCommit", reply(ErrorCode.REBALANCE_IN_PROGRESS), STORED)
     async with Member() as member:
-        committing = await started(member.committer.commit(None))
+        committing = await started(member.commit())
 
         member.fetcher.remove(FIRST)
         await committing
@@ -398,7 +405,7 @@ async def test_a_refusal_is_ignored_only_if_the_topics_deletion_explains_it(clus
 
     async with Member() as member:
         with pytest.raises(BrokerError, match=code.name) if is_raised else contextlib.nullcontext():
-            await member.committer.commit(None)
+            await member.commit()
 
 
 @in_client_time
@@ -459,7 +466,7 @@ async def test_a_partition_in_doubt_waits_for_the_outcome_and_goes_on_from_there
         await asyncio.sleep(MOMENT_S)
         assert not member.first.wants_more
 
-        await member.committer.commit(None)
+        await member.commit()
         assert commits(cluster) == [{1: 0}]
 
         await asyncio.sleep(0.5)

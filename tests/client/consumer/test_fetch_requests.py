@@ -207,7 +207,7 @@ async def test_a_lost_offset_is_reset_if_allowed_and_a_final_error_is_raised_onc
                 await consumer.getone()
 
         assert (await consumer.getone()).offset == (outcome or 7)
-        assert caplog.messages == ["t-0 has no offset 7: falling back to auto_offset_reset"] * bool(outcome)
+        assert caplog.messages == ["t-0 has no offset 7: reading goes on from its oldest record"] * bool(outcome)
 
 
 @in_client_time

@@ -28,6 +28,8 @@ class Story:
         self.chance = Random(seed)
         self.servers, self.admin, self.producer = servers, admin, producer
         self.protocol = self.chance.choice(["classic", "consumer"])
+        self.reset = ["earliest", "latest"][seed % 2]
+        """The log is empty when the group begins, so this must make no difference."""
         self.consumer = None
 
         self.starts = [0]
@@ -45,7 +47,7 @@ class Story:
 
     async def start(self):
         options = {"group": GROUP, "group_protocol": self.protocol, "auto_commit_interval_ms": COMMIT_INTERVAL_MS}
-        self.consumer = Consumer(self.servers, "t", **options)
+        self.consumer = Consumer(self.servers, "t", auto_offset_reset=self.reset, **options)
         await self.consumer.start()
         self.is_paused = False
 
@@ -139,3 +141,29 @@ async def test_no_record_is_skipped_repeated_or_committed_too_soon(virtual_time,
                 await story.play()
             finally:
                 await story.consumer.close()
+
+
+async def test_latest_only_says_where_a_new_group_begins(virtual_time, tmp_path):
+    async with running_node(tmp_path, fsync="never", offsets_topic_num_partitions=1) as node:
+        servers = node.bootstrap_servers
+
+        async def read(*, skips=False, group=GROUP):
+            async with Consumer(servers, "t", group=group, auto_offset_reset="latest") as consumer:
+                if skips:
+                    await consumer.seek_to("latest")
+                return sorted([record.value async for record in consumer.read(until="end")])
+
+        async with Admin(servers) as admin, Producer(servers) as producer:
+            await producer.send("t", b"before the group")
+            assert await read() == []
+
+            await admin.add_partitions("t", 2)
+            await producer.send("t", b"deleted", partition=0)
+            await Story(0, servers, admin, producer).delete(2)
+            await producer.send("t", b"kept", partition=0)
+            await producer.send("t", b"new partition", partition=1)
+            assert await read(group="another") == []
+            assert await read() == [b"kept", b"new partition"]
+
+            await producer.send("t", b"skipped on request")
+            assert await read(skips=True) == []

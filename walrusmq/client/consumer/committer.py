@@ -2,8 +2,9 @@
 
 Automatic commits follow a heartbeat once their interval has passed, and come before the member gives up partitions.
 
-Three rules hold. Only records that the user has handled are committed. An offset from a deleted topic is never
-committed for a new topic of the same name. Automatic commits move backwards only after a seek.
+Three rules hold. Only records that the user has handled are committed, and only once all that their readers had
+enqueued by then is stored. An offset from a deleted topic is never committed for a new topic of the same name.
+Automatic commits move backwards only after a seek.
 
 A partition is *in doubt* while it is unknown whether a transaction has committed the partition's offset.
 """
@@ -13,15 +14,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import NamedTuple
 
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.group.classic_protocol import JOIN_AGAIN, Membership
 from walrusmq.client.consumer.positions import IN_DOUBT, Position
+from walrusmq.client.enqueued import Enqueued, Span, wait_for_spans
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
+from walrusmq.client.handlers import wait_at_most
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
-from walrusmq.client.network.cluster import Cluster
+from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.offsets.committed import FIRST_VERSION_WITH_IDS, Commit, fetch_some_committed, send_commit
 from walrusmq.protocol.error_codes import ErrorCode
@@ -32,10 +38,25 @@ NO_MEMBER = JOIN_AGAIN | {ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_E
 NOT_YET = frozenset({ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.STALE_MEMBER_EPOCH})
 """After these errors, a retry may succeed once the member has finished its rebalance."""
 DOUBT_RETRY_S = 0.1
+RESULTS = "results"
+"""The key in `Outages` for an enqueued record that has failed."""
 
 log = logging.getLogger("walrusmq.client")
 
 Offsets = Mapping[Position, int]
+
+
+class Checkpoint(NamedTuple):
+    """How far each partition was handled at one moment, and the records that must be stored before that's committed."""
+
+    offsets: dict[Position, tuple[bytes, int]]
+    """With each offset, the id of its topic."""
+    spans: list[Span]
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the outcome of some of those records is unknown."""
+        return not all(span.ended.done() for span in self.spans)
 
 
 def may_pass(error: ClientError) -> bool:
@@ -46,14 +67,19 @@ def may_pass(error: ClientError) -> bool:
 class Committer:
     """Sends one commit at a time, so that a retry can't overtake a later one."""
 
-    def __init__(self, cluster: Cluster, member: Membership, fetcher: Fetcher, interval_ms: int | None) -> None:
+    def __init__(
+        self, cluster: Cluster, member: Membership, fetcher: Fetcher, enqueued: Enqueued, interval_ms: int | None
+    ) -> None:
         """``interval_ms`` is the time between automatic commits, or None to turn them off."""
         self._cluster = cluster
         self._member = member
         self._fetcher = fetcher
+        self._enqueued = enqueued
 
         self._interval_s = None if interval_ms is None else interval_ms / 1000
         self._committed_at = asyncio.get_running_loop().time()
+        self._due: Checkpoint | None = None
+        """That of the periodic commit which is due. A newer one might never be ready, since results keep coming."""
 
         self._lock = asyncio.Lock()
         self._pending: set[asyncio.Future[None]] = set()
@@ -64,77 +90,157 @@ class Committer:
         self._knows_ids = True
         """Whether the coordinator takes commits by topic id (Kafka 4.2)."""
 
-    async def commit(self, offsets: Mapping[TopicPartition, int] | None) -> None:
-        """Commit these offsets, or those of all handled records. Raises BrokerError if a partition was reassigned."""
+    async def commit(self, offsets: Mapping[TopicPartition, int], metadata: str | None = None) -> None:
+        """Commit these offsets. Raises BrokerError if a partition was reassigned."""
         positions = self._fetcher.positions
-        if offsets is None:
-            needed = {
-                position: offset
-                for position, offset in self._find_handled_offsets().items()
-                if offset != position.committed
-            }
-        elif lost := offsets.keys() - positions.keys():
+        if lost := offsets.keys() - positions.keys():
             raise _explain_reassignment(min(lost))
-        else:
-            needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
+
+        needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
         ids = {position: position.topic_id for position in needed}
-        for position, offset in needed.items():
-            position.min_commit = offset
 
         def wanted() -> Offsets:
-            owned = {position: offset for position, offset in needed.items() if self._fetcher.has(position)}
-            if lost := [
-                position.where for position in needed.keys() - owned.keys() if position.committed != needed[position]
-            ]:
-                raise _explain_reassignment(min(lost))
-            if offsets is None:
-                return self._find_handled_offsets()
-            return {position: offset for position, offset in owned.items() if position.topic_id == ids[position]}
+            self._check_ownership(needed)
+            return {
+                position: offset
+                for position, offset in needed.items()
+                if self._fetcher.has(position) and position.topic_id == ids[position]
+            }
 
+        with self._count_as_pending():
+            await self._commit(needed, wanted, metadata)
+
+    async def commit_handled(self, *, is_listener: bool) -> None:
+        """Commit all handled records, once their results are stored. Raises a ClientError.
+
+        A listener can't deal with a failed result, so for it that is only logged.
+        """
+        checkpoint = self._take_checkpoint()
+        handled = self._changed_offsets(checkpoint)
+
+        def wanted() -> Offsets:
+            self._check_ownership(handled)
+            return self._find_offsets(checkpoint)
+
+        with self._count_as_pending():
+            await wait_for_spans(checkpoint.spans)
+            if not is_listener:
+                self._enqueued.go_on()
+
+            if not self._enqueued.has_failure:
+                await self._commit(self._changed_offsets(checkpoint), wanted)
+            elif is_listener:
+                log.error("%s", self._explain_failed_result())
+            else:
+                raise self._explain_failed_result()
+
+    @bounded
+    async def _commit(self, needed: Offsets, wanted: Callable[[], Offsets], metadata: str | None = None) -> None:
+        for position, offset in needed.items():
+            position.min_commit = offset
+        await self._send_until_stored(wanted, metadata)
+
+    def _check_ownership(self, needed: Offsets) -> None:
+        gone = [position for position in needed if not self._fetcher.has(position)]
+        if lost := [position.where for position in gone if position.committed != needed[position]]:
+            raise _explain_reassignment(min(lost))
+
+    @contextmanager
+    def _count_as_pending(self) -> Iterator[None]:
         self._pending.add(done := asyncio.get_running_loop().create_future())
         try:
-            await self._send_until_stored(wanted)
+            yield
         finally:
             self._pending.remove(done)
             done.set_result(None)
 
     async def commit_if_due(self) -> None:
-        """Commit automatically if the interval has passed, and the member is in the group."""
+        """Commit automatically if the interval has passed, and the member is in the group. This waits for no record."""
         now = asyncio.get_running_loop().time()
         if self._interval_s is None or now - self._committed_at < self._interval_s or self._member.generation < 0:
             return
 
-        if not self._is_held_up:  # a slow record is committed soon, not a whole interval later
-            self._committed_at = now
-        await self._commit_automatically(retries=False)
+        checkpoint = self._due = self._due or self._take_checkpoint()
+        is_waiting = checkpoint.is_waiting  # read first: a span that ends in another thread adds its failures first
+        self._watch_failed_results()
+        if is_waiting or self._enqueued.has_failure:
+            return
 
-    async def commit_before_release(self) -> None:
+        self._due = None
+        if not self._is_held_up(checkpoint):  # a slow record is committed soon, not a whole interval later
+            self._committed_at = now
+        await self._commit_automatically(checkpoint, retries=False)
+
+    def _watch_failed_results(self) -> None:
+        """Without commits, a restart repeats ever more. So this is an outage, which ends the consumer if it lasts."""
+        if self._enqueued.find_unchecked_error() is None:
+            self._fetcher.outages.end(RESULTS)
+        else:
+            self._fetcher.outages.record(RESULTS, self._explain_failed_result())
+
+    def _explain_failed_result(self) -> ClientError:
+        cause = self._enqueued.find_unchecked_error()
+        text = f"group {self._member.group} commits nothing, because a record that its reader has enqueued has failed"
+        error = ClientError(text if cause is None else f"{text}: {cause}. To go on without it, check its delivery")
+        error.__cause__ = cause
+        return error
+
+    async def prepare_release(self, timeout_s: float) -> Checkpoint:
+        """Fix the offsets for `commit_before_release`, and wait for their results."""
+        checkpoint = self._take_checkpoint()
+        if checkpoint.spans and self._interval_s is not None and self._changed_offsets(checkpoint):
+            await wait_at_most(timeout_s, partial(wait_for_spans, checkpoint.spans))
+        return checkpoint
+
+    async def commit_before_release(self, checkpoint: Checkpoint) -> None:
         """Make the last automatic commit before the member gives up partitions."""
-        if self._interval_s is not None:
-            await self._commit_automatically(retries=True)
+        if self._interval_s is None:
+            return
+
+        if not checkpoint.is_waiting and not self._enqueued.has_failure:
+            await self._commit_automatically(checkpoint, retries=True)
+        elif self._changed_offsets(checkpoint):
+            late = f"group {self._member.group} can't wait any longer for the records that its reader has enqueued"
+            why = self._explain_failed_result() if self._enqueued.has_failure else late
+            log.error("%s. The records since the last commit will come again", why)
 
     async def wait_for_pending(self) -> None:
         """Wait for the calls of `commit` that are under way."""
         if self._pending:
             await asyncio.wait(self._pending.copy())
 
-    @property
-    def _is_held_up(self) -> bool:
-        """Whether no commit would move the group forward, but only because records are still in progress."""
-        is_busy = any(position.is_in_progress for position in self._fetcher.positions.values())
-        return is_busy and all(position.committed is None for position in self._changed_offsets())
+    def _take_checkpoint(self) -> Checkpoint:
+        offsets = {
+            position: (position.topic_id, offset)
+            for position in self._fetcher.positions.values()
+            if (offset := position.committable) is not None
+        }
+        return Checkpoint(offsets, self._enqueued.pending())
 
-    def _changed_offsets(self) -> Offsets:
+    def _find_offsets(self, checkpoint: Checkpoint) -> Offsets:
+        """What may be committed now. Since the checkpoint, there may have been a seek, or a later commit."""
         return {
-            position: offset
-            for position, offset in self._find_handled_offsets().items()
-            if offset != position.committed
+            position: max(min(offset, committable), position.min_commit)
+            for position, (topic_id, offset) in checkpoint.offsets.items()
+            if self._fetcher.has(position)
+            and position.topic_id == topic_id
+            and (committable := position.committable) is not None
         }
 
-    async def _commit_automatically(self, *, retries: bool) -> None:
+    def _changed_offsets(self, checkpoint: Checkpoint) -> Offsets:
+        offsets = self._find_offsets(checkpoint)
+        return {position: offset for position, offset in offsets.items() if offset != position.committed}
+
+    def _is_held_up(self, checkpoint: Checkpoint) -> bool:
+        """Whether no commit would move the group forward, but only because records are still in progress."""
+        is_busy = any(position.is_in_progress for position in self._fetcher.positions.values())
+        return is_busy and all(position.committed is None for position in self._changed_offsets(checkpoint))
+
+    async def _commit_automatically(self, checkpoint: Checkpoint, *, retries: bool) -> None:
         """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
+        offsets = partial(self._changed_offsets, checkpoint)
         try:
-            await (self._send_until_stored(self._changed_offsets) if retries else self._send(self._changed_offsets))
+            await (self._send_until_stored(offsets) if retries else self._send(offsets))
         except ClientError as error:
             if not may_pass(error):
                 raise
@@ -191,20 +297,13 @@ class Committer:
             position.confirm(offset)
         self._fetcher.release(position, IN_DOUBT)
 
-    def _find_handled_offsets(self) -> Offsets:
-        return {
-            position: offset
-            for position in self._fetcher.positions.values()
-            if (offset := position.committable) is not None
-        }
-
-    async def _send_until_stored(self, offsets: Callable[[], Offsets]) -> None:
+    async def _send_until_stored(self, offsets: Callable[[], Offsets], metadata: str | None = None) -> None:
         """Send a commit, and retry it while the group rebalances."""
         backoff = RequestBackoff(self._cluster.request_timeout_s)
         while True:
             generation = self._member.generation
             try:
-                return await self._send(offsets)
+                return await self._send(offsets, metadata)
             except (BrokerError, ConnectError) as error:
                 code = error.code if isinstance(error, BrokerError) else None
                 is_outrun = code == ErrorCode.ILLEGAL_GENERATION and self._member.has_superseded(generation)
@@ -212,7 +311,7 @@ class Committer:
                     raise
                 await backoff.wait("committing", error)
 
-    async def _send(self, offsets: Callable[[], Offsets]) -> None:
+    async def _send(self, offsets: Callable[[], Offsets], metadata: str | None = None) -> None:
         async with self._lock:
             requested = offsets()
             ids = {position: position.topic_id for position in requested}
@@ -220,7 +319,7 @@ class Committer:
                 position.committed = None  # unknown until the coordinator has answered
                 position.min_commit = offset
 
-            codes = await self._send_to_their_topics(requested, ids) if requested else {}
+            codes = await self._send_to_their_topics(requested, ids, metadata) if requested else {}
             for position, code in codes.items():
                 if not code and position.topic_id == ids[position]:
                     position.confirm(requested[position])
@@ -233,27 +332,30 @@ class Committer:
                 if position not in deleted:
                     check(code, f"committing for group {self._member.group} in {position}")
 
-    async def _send_to_their_topics(self, offsets: Offsets, ids: Mapping[Position, bytes]) -> dict[Position, int]:
+    async def _send_to_their_topics(
+        self, offsets: Offsets, ids: Mapping[Position, bytes], metadata: str | None
+    ) -> dict[Position, int]:
         """Commit by topic id. An older broker only accepts names, so first leave out the topics that were deleted."""
         if self._knows_ids and NO_TOPIC_ID not in ids.values():
             try:
-                return await self._ask(offsets, ids, FIRST_VERSION_WITH_IDS)
+                return await self._ask(offsets, ids, FIRST_VERSION_WITH_IDS, metadata)
             except ConnectError as error:
                 if error.reason != ConnectError.VERSION:
                     raise
                 self._knows_ids = False
         deleted = await self.deleted(ids)
         left = {position: offset for position, offset in offsets.items() if position not in deleted}
-        return await self._ask(left, ids, None) if left else {}
+        return await self._ask(left, ids, None, metadata) if left else {}
 
-    async def _ask(self, offsets: Offsets, ids: Mapping[Position, bytes], version: int | None) -> dict[Position, int]:
+    async def _ask(
+        self, offsets: Offsets, ids: Mapping[Position, bytes], version: int | None, metadata: str | None
+    ) -> dict[Position, int]:
         member = self._member
         if member.generation < 0:  # the broker would treat this as a commit from outside the group
             raise _explain_reassignment(min(position.where for position in offsets))
         commits = {position: (position.where, ids[position], offset) for position, offset in offsets.items()}
-        codes = await send_commit(
-            self._cluster, member.commit_request(), commits.values(), version, member.commit_metadata
-        )
+        text = member.commit_metadata if metadata is None else metadata
+        codes = await send_commit(self._cluster, member.commit_request(), commits.values(), version, text)
         return dict(zip(commits, codes, strict=True))
 
     async def deleted(self, ids: Mapping[Position, bytes]) -> set[Position]:

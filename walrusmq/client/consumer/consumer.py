@@ -9,8 +9,8 @@ import re
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from types import TracebackType
-from typing import Any, Generic, Literal, Self, TypeVar
+from types import MethodType, TracebackType
+from typing import Any, Generic, Literal, Self, TypeVar, cast
 
 from walrusmq.client.consumer.attempts import CURRENT_ITEM, Attempts, ErrorTypes, check_error_types
 from walrusmq.client.consumer.dead_letters import DeadLetters
@@ -51,6 +51,28 @@ from walrusmq.client.tracing import Tracer, for_client
 log = logging.getLogger("walrusmq.client")
 
 T = TypeVar("T")
+Method = TypeVar("Method", bound=Callable[..., Any])
+
+
+class _Read:
+    """A method that notes its caller as a reader as soon as it is looked up.
+
+    Its coroutine may run in another task, as with ``wait_for`` on Python 3.11, and can't reach the caller from there.
+    """
+
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self._method = method
+
+    def __get__(self, consumer: Consumer[Any, Any] | None, owner: type | None = None) -> Callable[..., Any]:
+        if consumer is None:
+            return self._method
+
+        consumer._note_reader()
+        return MethodType(self._method, consumer)
+
+
+def _notes_reader(method: Method) -> Method:
+    return cast("Method", _Read(method))
 
 
 class Consumer(AsyncioOnly, Generic[K, V]):
@@ -70,7 +92,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     With ``group``, the members of the group divide the partitions among them, and reading resumes where the group left
     off. Only *handled* records are committed. A record counts as handled once you ask for the next record, or call
     `commit`. Leaving a loop doesn't count, whether by ``break`` or by an exception: the next loop begins with the same
-    record. The three rebalance callbacks may be plain or async functions.
+    record. A commit also waits for the records that the reading task has passed to `Producer.enqueue`. The three
+    rebalance callbacks may be plain or async functions.
 
     Args:
         bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
@@ -85,9 +108,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             partitions.
         key_deserializer: Converts each key from bytes. It isn't called for a null key.
         value_deserializer: Converts each value from bytes. It isn't called for a null value.
-        auto_offset_reset: Where to begin without a committed offset, and where to resume if the next record has been
-            deleted: ``"earliest"``, ``"latest"``, or a time (a datetime, or ms since 1970). With ``"error"``, reading
-            begins at the earliest record, and a deleted record raises a BrokerError.
+        auto_offset_reset: Where a new group begins: ``"earliest"``, ``"latest"``, or a time (a datetime, or ms since
+            1970). A group whose next record has been deleted resumes at the oldest record that is left. A consumer
+            without a group begins and resumes here. With ``"error"``, reading begins at the earliest record, and a
+            deleted record raises a BrokerError.
         isolation_level: With ``"read_committed"``, a transaction's records arrive only once it has committed.
             ``"read_uncommitted"`` also returns the records of open and aborted transactions.
         enable_auto_commit: Whether to commit handled records periodically, when a partition moves to another member,
@@ -109,8 +133,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         max_poll_interval_ms: How long the program may keep a record, or leave records unread, before the member leaves
             its group. It joins again at the next read. In `process`, each attempt counts separately. With None, there
             is only a warning after a minute.
-        unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
-            means no limit.
+        unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. It
+            also limits how long an enqueued record that has failed may hold up the commits. None means no limit.
         request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
             commit.
         rack: The rack or zone that this program runs in, like Kafka's ``client.rack``. Partitions are read from a
@@ -231,7 +255,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
         try:
             await self._cluster.start()
-            fetcher = Fetcher(self._cluster, self._reset_to, self._isolation, self._unreachable_timeout_s, self._rack)
+            resume_at = self._reset_to if self._member is None or self._reset_to is None else EARLIEST
+            fetcher = Fetcher(self._cluster, resume_at, self._isolation, self._unreachable_timeout_s, self._rack)
             first_timestamp = EARLIEST if self._reset_to is None else self._reset_to
             self._reader = reader = Reader(self._cluster, fetcher, self._subscription, first_timestamp)
 
@@ -275,7 +300,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 self._calls.cut_short()
             try:
                 if self._group is not None:
-                    await self._group.leave()
+                    await self._group.leave(has_ended_well=error is None)
             finally:
                 self._group = None
                 await self._disconnect()
@@ -299,6 +324,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             watch.cancel()
         try:
             if self._reader is not None:
+                self._reader.enqueued.close()
                 await self._reader.fetcher.stop(Closed("the consumer is closed"))
         finally:
             await self._cluster.close()
@@ -398,6 +424,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 else:
                     await self._deserializers.try_to_load(records[0])
 
+    @_notes_reader
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
@@ -408,6 +435,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                     return presented[0]
                 await self._deserializers.try_to_load(records[0])
 
+    @_notes_reader
     async def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[TopicPartition, list[Record[K, V]]]:
@@ -612,11 +640,12 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             raise ValueError("only groups have committed offsets: pass `group`")
         return (await fetch_committed(self._cluster, self._group_id, [where])).get(where)
 
-    @bounded
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
         """Commit these offsets, or everything that is handled. That includes the last record this task received.
 
-        Raises BrokerError if the group has given a partition to another member in the meantime.
+        Without offsets, this first waits for the records that the consumer's readers have enqueued, and raises a
+        ClientError if one has failed and nobody has checked its delivery. Raises BrokerError if the group has given a
+        partition to another member in the meantime.
 
         >>> async with Consumer("localhost:9092", "greetings", group="readers", enable_auto_commit=False) as consumer:
         ...     async for record in consumer.read(until="end"):
@@ -625,6 +654,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ...     print(await admin.group_offsets("readers"))
         {TopicPartition(topic='greetings', partition=0): 1}
         """
+        await self._commit(offsets)
+
+    async def _commit(self, offsets: Mapping[TopicPartition, int] | None, metadata: str | None = None) -> None:
+        self._cluster.check_caller()
         reader = self._require_reader()
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
@@ -634,9 +667,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 reader.progress.finish()
         elif offsets is None and self._uses_transactions:  # no record is handled before its transaction commits
             return
-        for offset in (offsets or {}).values():
+
+        if offsets is None:
+            await self._group.committer.commit_handled(is_listener=self._listeners.is_calling)
+            return
+
+        for offset in offsets.values():
             check_offset(offset)
-        await self._group.committer.commit(offsets)
+        await self._group.committer.commit(offsets, metadata)
 
     def position(self, where: TopicPartition) -> int | None:
         """The offset of the next record. None while it is being looked up."""
@@ -691,7 +729,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     def _begin_read(self) -> Reader:
         self._listeners.refuse_inside()
+        self._note_reader()
         return self._require_reader()
+
+    def _note_reader(self) -> None:
+        """Let the commits wait for what the present task or thread enqueues. Any thread may call this."""
+        if self._member is not None and self._reader is not None:
+            self._reader.enqueued.include_caller()
 
 
 def _check_until(until: str) -> None:

@@ -500,7 +500,8 @@ class Fetcher:
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._reset_to is not None:
             self.outages.end(position)
             if position.is_drained:
-                log.warning("%s has no offset %s: falling back to auto_offset_reset", where, position.fetched)
+                start = "its oldest record" if self._reset_to == EARLIEST else "auto_offset_reset"
+                log.warning("%s has no offset %s: reading goes on from %s", where, position.fetched, start)
                 position.reset(self._reset_to)
             else:  # moving on now would commit records that are still in progress
                 self._back_off(position)

@@ -11,7 +11,7 @@ import contextlib
 import logging
 import math
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Container, Iterable, Mapping
 from functools import partial
 
 from walrusmq.client.consumer.fetcher import Fetcher
@@ -20,6 +20,7 @@ from walrusmq.client.consumer.progress import HandedRecords
 from walrusmq.client.consumer.stalls import StallWatch
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.topic_watch import TopicWatch
+from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.handlers import (
     FIRST_WARNING_S,
@@ -48,6 +49,7 @@ class Reader:
 
     def __init__(self, cluster: Cluster, fetcher: Fetcher, subscription: Subscription, first_timestamp: int) -> None:
         self.fetcher = fetcher
+        self.enqueued = Enqueued()
         self.progress = HandedRecords(fetcher)
         self.stalls = StallWatch(fetcher, self.progress)
         self.topics = TopicWatch(cluster, fetcher, subscription)
@@ -79,6 +81,7 @@ class Reader:
             self.stalls.warn()
 
         self.progress.ask_for_more()
+        self.enqueued.go_on()
         self.progress.read_at = now
 
     async def _end_turn(self) -> None:
@@ -380,18 +383,30 @@ class Reader:
         known = self._cluster.metadata.topics
         return {name: known[name].topic_id if name in known else NO_TOPIC_ID for name, _ in partitions}
 
-    def add(self, offsets: Mapping[TopicPartition, int | None], topic_ids: Mapping[str, bytes]) -> list[Position]:
+    @property
+    def begins_at_end(self) -> bool:
+        """Whether ``auto_offset_reset`` is "latest"."""
+        return self._first_timestamp == LATEST
+
+    def add(
+        self,
+        offsets: Mapping[TopicPartition, int | None],
+        topic_ids: Mapping[str, bytes],
+        begun_topics: Container[str] = (),
+    ) -> list[Position]:
         """Start reading partitions at these offsets. ``topic_ids`` identifies the topics that the offsets belong to.
 
         Without an offset, ``auto_offset_reset`` decides. However, a partition that was created after the subscription
         is read from its start even with "latest". Otherwise the records from before the consumer noticed it would be
-        skipped.
+        skipped. So is one of the ``begun_topics``, which may have been created while the group wasn't running.
         """
         added = []
         for where, offset in offsets.items():
             first_id, first_count = self._first_seen.get(where.topic, (NO_TOPIC_ID, 0))
             is_new = where.partition >= first_count or first_id not in (topic_ids[where.topic], NO_TOPIC_ID)
-            start_at = EARLIEST if is_new and self._first_timestamp == LATEST else self._first_timestamp
+            start_at = (
+                EARLIEST if self.begins_at_end and (is_new or where.topic in begun_topics) else self._first_timestamp
+            )
             added.append(Position(where, topic_ids[where.topic], offset, start_at))
             self.fetcher.add(added[-1])
         return added

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.client.encoding import Unsent, encode_batch, one_by_one, size_of, timestamps_of
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
+
+if TYPE_CHECKING:
+    from walrusmq.client.enqueued import Enqueued, Span
 
 CLOSED = -1
 MAX_FAILURES = 1000
@@ -192,9 +195,11 @@ class Batch:
         "packed",
         "problem",
         "queue",
+        "readers",
         "records",
         "seen",
         "size_bytes",
+        "span",
         "timestamps",
         "watchers",
     )
@@ -209,6 +214,9 @@ class Batch:
         self.losses: Losses | None = None
         """The `Losses` that counts this batch's records, if the batch has failed."""
         self.watchers: list[Callable[[], None]] = []
+        self.readers: tuple[Enqueued, ...] = ()
+        self.span: Span | None = None
+        """The `READERS` of the last record that was enqueued, and its span if it has any."""
 
         self.deadline = deadline
         self.limit_bytes = limit_bytes

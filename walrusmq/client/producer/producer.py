@@ -13,6 +13,7 @@ from typing import Any, Generic, Self
 
 from walrusmq.client.consumer.transactional_offsets import Consumed, GroupConsumer, GroupOffsets, send_back
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
+from walrusmq.client.enqueued import READERS, Span
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
@@ -238,11 +239,6 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         To send many, don't wait for each: use `enqueue`.
         """
         self._require_sender()
-        if self._is_plain and self._accumulator.allowance_bytes > 0:
-            delivery = await self.enqueue(topic, value, key, partition, timestamp_ms, headers)
-            return await delivery
-
-        # Otherwise `enqueue` might pace this caller, who waits for the record anyway.
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
 
@@ -270,6 +266,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         for longer than their deadline allows. If your code has blocked the event loop, it gives the records a moment
         to leave.
 
+        If the caller reads from a consumer group, that group's commits wait until the record is stored. If it fails,
+        they stop until you check its delivery.
+
         >>> async with Producer("localhost:9092") as producer:
         ...     deliveries = [await producer.enqueue("logs", f"line {number}") for number in range(1000)]
         ...     stored = await asyncio.gather(*deliveries)
@@ -281,7 +280,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             run = accumulator.run if headers is None else None
             if key is None and run is not None and topic == run.topic and run.from_s <= clocks.wall_s() < run.until_s:
                 room_bytes = run.room_bytes - (RECORD_OVERHEAD_BYTES + len(value))
-                if room_bytes > 0:  # the hottest path, so it calls no method of ours
+                if room_bytes > 0 and run.batch.readers is READERS.get():  # the hottest path: it calls none of ours
                     run.room_bytes = room_bytes
                     run.values.append(value)
                     delivery = Delivery()
@@ -294,9 +293,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             if accumulator.allowance_bytes > 0:
                 if type(key) is bytes:
                     packed = NO_HEADERS if headers is None else pack_headers(encode_headers(headers))
-                    return accumulator.add_keyed(topic, now_ms, key, value, packed)
+                    return self._track(accumulator.add_keyed(topic, now_ms, key, value, packed))
                 if key is None and headers is None:
-                    return self._accept_keyless(topic, value, now_ms)
+                    return self._track(self._accept_keyless(topic, value, now_ms))
         elif (now_ms := floor(clocks.wall_s() * 1000.0)) != self._checked_ms:
             self._yield_if_behind(now_ms)
 
@@ -306,12 +305,28 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             await self._load(self._loading, topic, key, value)
         checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
         if accumulator.allowance_bytes > 0:
-            return self._accept(topic, partition, *checked)
+            return self._track(self._accept(topic, partition, *checked))
 
         await self._wait_for_room(topic, partition, checked[1])
-        delivery = self._accept(topic, partition, *checked)
+        delivery = self._track(self._accept(topic, partition, *checked))
         self._require_sender().pacer.defer(delivery, has_choice=partition is None and key is None)
         await client_clock().catch_up()
+        return delivery
+
+    def _track(self, delivery: Delivery) -> Delivery:
+        """Tell the consumers that the caller reads from. A transaction reports its own outcome, and so does `send`."""
+        batch = delivery.batch
+        readers = READERS.get()
+        if batch.readers is readers:
+            return delivery
+
+        if batch.span is not None:
+            batch.span.end = delivery.index
+        batch.readers = readers
+        batch.span = None
+        if readers and self._transactions is None:
+            assert self._sender is not None, "a record was accepted"
+            batch.span = Span(delivery, readers, self._sender.send_now)
         return delivery
 
     def _yield_if_behind(self, now_ms: int) -> None:
@@ -395,7 +410,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
         if self._accumulator.allowance_bytes <= 0 and not self._find_room(topic, partition, checked[1]):
             raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
-        return self._accept(topic, partition, *checked)
+        return self._track(self._accept(topic, partition, *checked))
 
     def _send_checked(
         self, topic: str, partition: int | None, time_ms: int | None, key: Any, value: Any, headers: Headers

@@ -15,6 +15,7 @@ from walrusmq.client.admin.share_groups import find_positions
 from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.enqueued import Enqueued, wait_for_spans
 from walrusmq.client.errors import (
     AsyncioOnly,
     ClientError,
@@ -416,10 +417,10 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     ) -> None:
         """Call ``handle`` for each record, with up to ``concurrency`` calls running at once, in no particular order.
 
-        A record is accepted when ``handle`` returns, unless ``handle`` has already answered it, for example with
-        `reject`. The record's lock is renewed while ``handle`` runs, with a warning after a minute. A failed
-        acknowledgement is logged, and its record may come again. A record on its last delivery runs alone, after
-        waiting up to five minutes for the other handlers.
+        A record is accepted when ``handle`` has returned, and all that it has enqueued is stored. ``handle`` may also
+        answer it, for example with `reject`. The record's lock is renewed while ``handle`` runs, with a warning after a
+        minute. A failed acknowledgement is logged, and its record may come again. A record on its last delivery runs
+        alone, after waiting up to five minutes for the other handlers.
 
         If ``handle`` raises an Exception, the error is logged, and the record is released for a retry while other
         records go on. The delay is at least ``retry_delay_ms``, and grows with each delivery. Before the last delivery
@@ -449,7 +450,13 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             if self._deserializers.is_loading:
                 await self._deserializers.load(record, self._require_fetching)
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
+                enqueued = Enqueued()
+                enqueued.include_caller()
                 await require_awaitable(handle(with_lock(self._deserializers.of_one(record), lock)))
+
+                await wait_for_spans(enqueued.pending())
+                if (error := enqueued.find_unchecked_error()) is not None:
+                    raise ClientError(f"a record that the handler has enqueued has failed: {error}") from error
 
         worker = Worker(fetcher, handle_one, rules, idle_s=idle_s, has_threads=self._calls.has_threads)
         with self._calls.track(worker):

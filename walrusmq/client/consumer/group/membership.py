@@ -12,13 +12,14 @@ import logging
 from collections.abc import AsyncIterator
 from typing import Any, NamedTuple
 
-from walrusmq.client.consumer.committer import Committer, may_pass
+from walrusmq.client.consumer.committer import Checkpoint, Committer, may_pass
 from walrusmq.client.consumer.group.callbacks import Listener, Listeners, Partitions
 from walrusmq.client.consumer.group.classic_protocol import NO_GENERATION, Membership
 from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reconciliation
 from walrusmq.client.consumer.positions import GROUP
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, NOT_THE_COORDINATOR, Cluster
@@ -97,7 +98,7 @@ class Group:
         self._interval_changed = asyncio.Event()
 
         self.member = member
-        self.committer = Committer(cluster, member, reader.fetcher, settings.auto_commit_interval_ms)
+        self.committer = Committer(cluster, member, reader.fetcher, reader.enqueued, settings.auto_commit_interval_ms)
         self._has_joined = False
         self._cluster = cluster
         self._reader = reader
@@ -123,8 +124,11 @@ class Group:
         while not self._has_joined:
             await self._reader.fetcher.change()
 
-    async def leave(self) -> None:
-        """Commit what has been handled, call ``on_revoked``, and leave. Raises only what that listener raises."""
+    async def leave(self, *, has_ended_well: bool) -> None:
+        """Commit what has been handled, call ``on_revoked``, and leave. Raises only what that listener raises.
+
+        ``has_ended_well`` says that no exception is ending the program, such as that of a failed delivery.
+        """
         member = self.member
         clock = client_clock()
         left_s = min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)
@@ -133,8 +137,12 @@ class Group:
 
         try:
             await asyncio.wait([self._joining, self._doubts])
+            checkpoint = await self._stop(self._rebalance_timeout_s)
+            if has_ended_well:
+                self._reader.enqueued.go_on()
+
             began = clock.monotonic()
-            await self._stop_and_commit(left_s)
+            await self._commit_last(checkpoint, left_s)
             left_s -= clock.monotonic() - began
 
             if member.has_lost:
@@ -147,12 +155,15 @@ class Group:
             await asyncio.wait([self._heartbeats])
             await self._send_leave(max(left_s, RETRY_S))
 
-    async def _stop_and_commit(self, timeout_s: float) -> None:
+    async def _stop(self, timeout_s: float) -> Checkpoint:
         self._reader.stop()
+        return await self.committer.prepare_release(0 if self.member.has_lost else timeout_s)
+
+    async def _commit_last(self, checkpoint: Checkpoint, timeout_s: float) -> None:
         async with self._best_effort("commit for", timeout_s):
             await self.committer.wait_for_pending()
             if not self.member.has_lost:
-                await self.committer.commit_before_release()
+                await self.committer.commit_before_release(checkpoint)
 
     async def _send_leave(self, timeout_s: float) -> None:
         if (request := (self._reconciliation or self.member).leave_request()) is not None:
@@ -243,7 +254,7 @@ class Group:
         reader = self._reader
         reader.is_rebalancing = True
         self._outages.end(JOINING)
-        await self._stop_and_commit(LEAVE_TIMEOUT_S)
+        await self._commit_last(await self._stop(LEAVE_TIMEOUT_S), LEAVE_TIMEOUT_S)
         await self._round.end()
 
         async with self._heartbeat_lock:
@@ -499,7 +510,8 @@ class Group:
             if ready := partitions.difference(pending):
                 log.info("group %s: reading %s", member.group, ", ".join(map(str, sorted(ready))))
                 offsets = {where: commit.offset for where, commit in committed.items()}
-                added = reader.add({where: offsets.get(where) for where in sorted(ready)}, topic_ids)
+                begun = await self._find_begun_topics({where.topic for where in ready - offsets.keys()})
+                added = reader.add({where: offsets.get(where) for where in sorted(ready)}, topic_ids, begun)
                 member.owned |= ready
 
                 for position in added:
@@ -525,13 +537,23 @@ class Group:
             self._outages.record(JOINING, pending[min(pending)])
             await asyncio.sleep(RETRY_S)
 
+    async def _find_begun_topics(self, names: set[str]) -> set[str]:
+        """Those of these topics in which the group has an offset, so that "latest" no longer applies to them."""
+        if not names or not self._reader.begins_at_end:
+            return set()
+
+        topics = filter(None, map(self._cluster.metadata.topics.get, names))
+        partitions = [TopicPartition(topic.name, number) for topic in topics for number in range(len(topic.leaders))]
+        committed, pending = await fetch_some_committed(self._cluster, self.member.group, partitions)
+        return {where.topic for where in (*committed, *pending)}
+
     async def _revoke(self, partitions: Partitions) -> None:
         """Finish the records in progress, commit them, and release the partitions."""
         if not partitions:
             return
         await self._reader.settle(partitions, self._rebalance_timeout_s)
         await self.committer.wait_for_pending()
-        await self.committer.commit_before_release()
+        await self.committer.commit_before_release(await self.committer.prepare_release(self._rebalance_timeout_s))
         await self._give_up(self._listeners.on_revoked, partitions)
 
     async def _give_up(self, listener: Listener | None, partitions: Partitions) -> None:

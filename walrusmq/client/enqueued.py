@@ -1,0 +1,171 @@
+"""Tracks the records that a consumer's readers have enqueued, so that no input is committed before its results.
+
+A task or thread that reads puts its consumer's `Enqueued` into `READERS`, and the tasks that it starts inherit that.
+A producer compares `READERS` with the last value for the same batch, which is all that a record costs. If they differ,
+it begins a `Span`. A blocking producer ends its spans in its own thread.
+
+A failed record holds up the commits until the program has checked its delivery, and has then *gone on*. The check alone
+isn't enough: awaiting a failed delivery raises its error, which may end the program.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Callable, Collection
+from concurrent.futures import Future
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from walrusmq.client.producer.batch import Batch, Delivery
+
+MAX_FAILURES = 10_000
+"""How many failures can wait for their checks. After more, the commits never resume."""
+
+READERS: ContextVar[tuple[Enqueued, ...]] = ContextVar("readers", default=())
+"""One entry for each consumer that the present task or thread has read from."""
+
+
+@dataclass(slots=True)
+class Failure:
+    """The records of a failed batch whose deliveries may not have been checked yet."""
+
+    batch: Batch
+    unchecked: range
+
+    def is_checked(self) -> bool:
+        """Whether the program has retrieved the error of each record."""
+        while self.unchecked and self.unchecked[0] in self.batch.seen:
+            self.unchecked = self.unchecked[1:]
+        return not self.unchecked
+
+
+class Span:
+    """Consecutive records of a batch that were enqueued with the same `READERS`."""
+
+    def __init__(self, first: Delivery, readers: tuple[Enqueued, ...], send_now: Callable[[], None]) -> None:
+        self.end: int | None = None
+        """The index after its last record. None while it reaches to the end of the batch."""
+        self.ended: Future[None] = Future()
+        """Done once each record is stored or has failed."""
+        self.ended.set_running_or_notify_cancel()
+
+        self._readers = readers
+        self._loop = asyncio.get_running_loop()
+        self._send_now = send_now
+        self._open_batches = 1
+        self._failures: list[Failure] = []
+
+        batch = first.batch
+        start = first.index
+        batch.watchers.append(lambda: self._follow(batch, range(start, self.end or batch.count)))
+        for reader in readers:
+            reader._pending[self] = None
+
+    def hurry(self) -> None:
+        """Keep the records from lingering. Any thread may call this."""
+        with contextlib.suppress(RuntimeError):  # the producer's event loop has ended
+            self._loop.call_soon_threadsafe(self._send_now)
+
+    def _follow(self, batch: Batch, indexes: range) -> None:
+        if not batch.is_done:
+            batch.watchers.append(lambda: self._follow(batch, indexes))
+            return
+
+        if batch.moved is not None:
+            successors = _find_successors(batch.moved[indexes.start : indexes.stop])
+            self._open_batches += len(successors)
+            for successor, own in successors.items():
+                self._follow(successor, own)
+        elif batch.error is not None:
+            self._failures.append(Failure(batch, indexes))
+
+        self._open_batches -= 1
+        if self._open_batches:
+            return
+        if self._failures:  # the deliveries' callbacks run in the next turn of the loop, and may check them
+            self._loop.call_soon(self._loop.call_soon, self._report)
+        else:
+            self._report()
+
+    def _report(self) -> None:
+        for reader in self._readers:
+            reader._end(self, self._failures)
+        self.ended.set_result(None)
+
+
+def _find_successors(moved: list[Delivery]) -> dict[Batch, range]:
+    """Records keep their order when they move, so neighbours stay neighbours in each new batch."""
+    found: dict[Batch, range] = {}
+    for delivery in moved:
+        start = found[delivery.batch].start if delivery.batch in found else delivery.index
+        found[delivery.batch] = range(start, delivery.index + 1)
+    return found
+
+
+class Enqueued:
+    """What the readers of one consumer, or the handler of one job, have enqueued. Used in the consumer's thread."""
+
+    def __init__(self) -> None:
+        self._pending: dict[Span, None] = {}
+        self._failures: deque[Failure] = deque()
+        self._overflow: BaseException | None = None
+        """The error of a failure beyond `MAX_FAILURES`."""
+        self._must_go_on = False
+        """Whether a failure has been checked, and the program hasn't gone on since."""
+        self._is_closed = False
+        self._alone = (self,)
+
+    def include_caller(self) -> None:
+        """Track what the present task or thread enqueues from now on. Any thread may call this."""
+        readers = READERS.get()
+        if self not in readers:
+            others = [reader for reader in readers if not reader._is_closed]
+            READERS.set((*others, self) if others else self._alone)
+
+    def close(self) -> None:
+        """Track no more failures."""
+        self._is_closed = True
+        self._failures.clear()
+
+    def pending(self) -> list[Span]:
+        """The spans whose outcome is unknown."""
+        return list(self._pending)
+
+    def _end(self, span: Span, failures: list[Failure]) -> None:
+        if failures and not self._is_closed:
+            if len(self._failures) < MAX_FAILURES:
+                self._failures += failures
+            else:
+                self._overflow = failures[0].batch.error
+        del self._pending[span]
+
+    def find_unchecked_error(self) -> BaseException | None:
+        """The error of the first failed record whose delivery nobody has checked."""
+        while self._failures and self._failures[0].is_checked():
+            self._failures.popleft()
+            self._must_go_on = True
+        return self._failures[0].batch.error if self._failures else self._overflow
+
+    def go_on(self) -> None:
+        """Note that the program goes on, so that it has dealt with the failures that it has checked."""
+        if self._failures:
+            self.find_unchecked_error()
+        self._must_go_on = False
+
+    @property
+    def has_failure(self) -> bool:
+        """Whether a failed record holds up the commits."""
+        return self.find_unchecked_error() is not None or self._must_go_on
+
+
+async def wait_for_spans(spans: Collection[Span]) -> None:
+    """Wait until each of these records is stored or has failed."""
+    for span in spans:
+        span.hurry()
+    for span in spans:
+        if not span.ended.done():
+            await asyncio.wrap_future(span.ended)
