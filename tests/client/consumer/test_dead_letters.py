@@ -10,7 +10,7 @@ from support.waiting import until
 
 from walrusmq.client import Admin, Consumer, Producer, Record
 from walrusmq.client.consumer import dead_letters
-from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, RETRY_AT, DeadLetters, wait_s_for
+from walrusmq.client.consumer.dead_letters import LOOKUP_S, MAX_ROUNDS, RETRY_AT, DeadLetters
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.runtime.timing import clocks
 
@@ -119,14 +119,28 @@ async def test_the_copies_in_a_retry_topic_wait_for_two_minutes_in_all(address, 
             await topic.send(copy_in("retry", "orders", *["retry"] * (rounds - 1)), "why")
 
     *tried, last = await read_records(address, "retry")
-    assert [*map(wait_s_for, tried)] == [0, 0, 0, 0.5, 1, 2, 4, 8] + [10] * 11
+    assert [topic.wait_s_for(copy, None) for copy in tried] == [0, 0, 0, 0.5, 1, 2, 4, 8] + [10] * 11
     assert [copy.header("dead-letter-given-up") for copy in (tried[-1], last)] == [None, b"true"]
 
 
-def test_a_wrong_clock_or_header_makes_no_copy_wait_for_long():
-    assert wait_s_for(copy_in("retry", "orders", retry_at_s=time.time() + 9999)) == 10
+def test_a_wrong_header_makes_no_copy_wait():
+    topic = DeadLetters(Producer("127.0.0.1:1"), "retry")
     for text in None, b"", b"soon", b"9" * 5000:
-        assert wait_s_for(copy_in("retry")._replace(headers=((RETRY_AT, text),))) == 0
+        copy = copy_in("retry", *["retry"] * 9)
+        assert topic.wait_s_for(copy._replace(headers=(*copy.headers, (RETRY_AT, text))), None) == 0
+
+
+@pytest.mark.parametrize(("rounds", "wait_s"), [(1, 0), (4, 0.5), (15, 10)])
+async def test_the_waits_overlap_even_if_the_writers_clock_is_ahead(virtual_time, address, rounds, wait_s):
+    async with Producer(address) as producer:
+        headers = copy_in("retry", "orders", *["retry"] * (rounds - 1), retry_at_s=clocks.wall_s() + 300).headers
+        for _ in range(30):
+            await producer.send("retry", "bad", headers=headers)
+
+    async with Consumer(address, "retry") as consumer:
+        began_s = virtual_time.elapsed_s
+        await consumer.process(lambda _: asyncio.sleep(0), dead_letter="retry", until="end")
+        assert virtual_time.elapsed_s - began_s == pytest.approx(wait_s, abs=0.1)
 
 
 @pytest.mark.parametrize("order", ["key", "partition"])
@@ -158,10 +172,11 @@ async def test_a_stop_neither_waits_for_a_young_copy_nor_commits_it(address):
 
     async with Producer(address) as producer:
         for wait_s in 0, 10, 0:
-            await producer.send("retry", "a", headers=copy_in("retry", "t", retry_at_s=time.time() + wait_s).headers)
+            copy = copy_in("retry", "t", *["retry"] * 9, retry_at_s=time.time() + wait_s)
+            await producer.send("retry", "a", key=str(wait_s), headers=copy.headers)
 
     async with Consumer(address, "retry", group="g") as consumer:
-        work = asyncio.create_task(consumer.process(handle, dead_letter="retry"))
+        work = asyncio.create_task(consumer.process(handle, dead_letter="retry", concurrency=8))
         await until(lambda: handled)
         consumer.stop_processing()
         await asyncio.wait_for(work, 5)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
-from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_header, wait_s_for
+from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_header
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Item
 from walrusmq.client.handlers import (
@@ -44,8 +44,6 @@ class Outcome(Enum):
     FAILED = auto()
     """The record has used up a retry."""
     OUTAGE = auto()
-    EARLY = auto()
-    """The record is a copy in a retry topic, and isn't old enough. The handler wasn't called."""
     VOID = auto()
     """The attempt says nothing about its record."""
 
@@ -80,15 +78,23 @@ class Attempts:
         """Whether one more failure makes a dead letter of the item."""
         return self.dead_letters is not None and item.failures >= self.retries
 
+    @property
+    def has_retry_topic(self) -> bool:
+        """Whether a record that is sent to the dead letters gets further attempts."""
+        return self.dead_letters is not None and self.dead_letters.is_retry_topic()
+
+    def wait_s_for(self, item: Item) -> float:
+        """How long an item that has just been read must wait, because it is a young copy in a retry topic."""
+        if self.dead_letters is None or not self.dead_letters.is_copy(item.record):
+            return 0.0
+        return self.dead_letters.wait_s_for(item.record, item.position.high_watermark)
+
     async def make(self, item: Item, call: ProcessCall) -> Outcome:
         """Call the handler once. Raises a final error."""
         record = item.record
-        if self.dead_letters is not None and self.dead_letters.is_copy(record):
-            if latest_header(record, GIVEN_UP) is not None:
-                return Outcome.GIVEN_UP
-            if not item.wait_s and (wait_s := wait_s_for(record)):
-                item.wait_s = wait_s
-                return Outcome.EARLY
+        is_copy = self.dead_letters is not None and self.dead_letters.is_copy(record)
+        if is_copy and latest_header(record, GIVEN_UP) is not None:
+            return Outcome.GIVEN_UP
 
         if self.deserializers.lacks_schema(record):
             await self.deserializers.try_to_load(record)
@@ -118,7 +124,8 @@ class Attempts:
             return Outcome.OUTAGE
 
         item.failures += 1
-        may_retry = item.failures <= self.retries
+        is_passed_on = item.fills_gap and self.has_retry_topic
+        may_retry = item.failures <= self.retries and not is_passed_on
         if not may_retry and self.dead_letters is None:
             if isinstance(error, asyncio.CancelledError):  # raising that would end the caller's task in silence
                 raise RuntimeError(f"the handler of {item} has awaited something that was cancelled") from error
@@ -131,7 +138,7 @@ class Attempts:
             log.warning("handling %s failed after a seek or a rebalance: %r", item, described(error))
             return Outcome.VOID
 
-        if call.is_ending or item.is_after_stop:
+        if call.is_ending or (item.is_after_stop and not is_passed_on):
             log.warning("handling %s failed during a stop, so the record will come again: %r", item, described(error))
             return Outcome.VOID
 

@@ -27,7 +27,7 @@ QUICK_ROUNDS = 3
 """Later copies wait before their attempt, for two minutes in all. So a short outage doesn't use up the rounds."""
 FIRST_WAIT_S = 0.5
 LAST_WAIT_S = 10.0
-"""A waiting copy can hold up those behind it. They are younger, so none is held up for longer than this."""
+"""A waiting copy holds up those behind it. They are younger, so none is held up for longer than this."""
 MAX_DIGITS = 19
 
 ORIGIN = "dead-letter-topic"
@@ -57,6 +57,8 @@ class DeadLetters:
         self._retention_ms: float = ASSUMED_RETENTION_MS
         self._looked_up_at = -math.inf
         self._looking_up = asyncio.Lock()
+        self._sightings: dict[TopicPartition, tuple[int, float]] = {}
+        """For each partition of a retry topic: an offset, and a time at which all copies before it were there."""
 
     def is_copy(self, record: Record) -> bool:
         """Whether a record has been read from the consumer's own retry topic."""
@@ -87,7 +89,8 @@ class DeadLetters:
     def _count_rounds(self, record: Record) -> int:
         return origins_of(record).count(self.topic) + (record.topic == self.topic)
 
-    def _is_retry_topic(self) -> bool:
+    def is_retry_topic(self) -> bool:
+        """Whether the consumer gives the records in this topic further attempts."""
         if self._subscription.names or self._subscription.pattern:
             return self.topic in self._subscription.names
         return any(where.topic == self.topic for where in self._assigned)
@@ -97,9 +100,27 @@ class DeadLetters:
         if self.is_last_round(record):
             return {GIVEN_UP: "true"}
 
-        slow_rounds = self._count_rounds(record) + 1 - QUICK_ROUNDS
-        wait_s = doubling_pauses_s(FIRST_WAIT_S, LAST_WAIT_S, slow_rounds)[-1] if slow_rounds > 0 else 0.0
+        wait_s = _planned_wait_s(self._count_rounds(record) + 1)
         return {RETRY_AT: str(int((clocks.wall_s() + wait_s) * 1000))}
+
+    def wait_s_for(self, copy: Record, end_offset: int | None) -> float:
+        """How much longer a copy must wait. ``end_offset`` is the known end of its partition.
+
+        Its writer's clock may be ahead. So the wait also ends when it has passed since the copy was known to be there.
+        """
+        text = latest_header(copy, RETRY_AT) or b""
+        if not text.isdigit() or len(text) > MAX_DIGITS:
+            return 0.0
+
+        now = clocks.steady_s()
+        where = TopicPartition(copy.topic, copy.partition)
+        seen_end, seen_at = self._sightings.get(where, (0, now))
+        if copy.offset >= seen_end:
+            seen_at = now
+            self._sightings[where] = max(end_offset or 0, copy.offset + 1), now
+
+        by_our_clock_s = seen_at + _planned_wait_s(self._count_rounds(copy)) - now
+        return max(0.0, min(int(text) / 1000 - clocks.wall_s(), by_our_clock_s))
 
     async def send(self, record: Record, error: str) -> None:
         """Raises a ClientError."""
@@ -115,7 +136,7 @@ class DeadLetters:
             origin["dead-letter-timestamp"] = str(int(timestamp_ms))
             timestamp_ms = None
 
-        if self._is_retry_topic():
+        if self.is_retry_topic():
             origin |= self._plan_retry(record)
 
         headers = [*record.headers, *origin.items()]
@@ -160,9 +181,7 @@ def latest_header(record: Record, wanted: str) -> bytes | None:
     return None
 
 
-def wait_s_for(copy: Record) -> float:
-    """How much longer a copy in a retry topic must wait. Its writer's clock may be wrong."""
-    text = latest_header(copy, RETRY_AT) or b""
-    if not text.isdigit() or len(text) > MAX_DIGITS:
-        return 0.0
-    return max(0.0, min(int(text) / 1000 - clocks.wall_s(), LAST_WAIT_S))
+def _planned_wait_s(rounds: int) -> float:
+    """How old a record's copy with this number gets before its attempt."""
+    slow_rounds = min(rounds, MAX_ROUNDS) - QUICK_ROUNDS
+    return doubling_pauses_s(FIRST_WAIT_S, LAST_WAIT_S, slow_rounds)[-1] if slow_rounds > 0 else 0.0

@@ -477,7 +477,12 @@ class Fetcher:
                 self._prefer(position, data.preferred_read_replica)
                 continue
             self.outages.end(position)
-            if data is not None and data.records:
+            if data is None:
+                continue
+
+            position.high_watermark = data.high_watermark
+            position.last_stable_offset = data.last_stable_offset
+            if data.records:
                 position.buffer_batches(data.records, data.aborted_transactions or ())
                 self.recheck(position)
         self._schedule_pass()

@@ -72,9 +72,11 @@ class Position:
         "fetch_bytes",
         "fetched",
         "hand",
+        "high_watermark",
         "holds",
         "is_gone",
         "is_orphan",
+        "last_stable_offset",
         "min_commit",
         "old_topic_id",
         "sieve",
@@ -158,6 +160,9 @@ class Position:
         """The offsets that the user has skipped with seeks. They stay skipped after an abort rewinds the position."""
 
     def _forget(self, offset: int | None) -> None:
+        self.high_watermark: int | None = None
+        self.last_stable_offset: int | None = None
+        """The partition's ends, as the latest fetch has told them."""
         self.uncommitted = Uncommitted(offset)
         self._before_seeks: Uncommitted | None = None
         """`uncommitted` as it was before the open transaction's first seek. An abort restores this value."""

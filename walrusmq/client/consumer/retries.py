@@ -66,8 +66,6 @@ class Retries:
                 self._outage.explain_cause(item, self._attempts.outage)
         elif outcome is Outcome.VOID:
             self._loop.call_soon(self._make_ready, item)
-        elif outcome is Outcome.EARLY:
-            self._loop.call_later(item.wait_s, self._make_ready, item)
         else:
             self._count_failure(item, outcome)
 
