@@ -46,15 +46,21 @@ class Tracing:
         return bound
 
     def send(self, topic: str, headers: Headers, accept: Callable[[Headers], Delivery]) -> Delivery:
-        """Make a ``send`` span, which lasts until the record is stored or has failed. Producers call this."""
+        """Make a ``send`` span, which lasts until the record is stored or has failed. Producers call this.
+
+        If the headers already have a trace context, as from an outbox, they stay as they are, and the span links to it.
+        """
         attributes = self._about("send", topic)
         if isinstance(accept, Acceptance):
             attributes |= _content(accept.key, accept.value)
-        span = self._tracer.start_span(f"send {topic}", kind=trace.SpanKind.PRODUCER, attributes=attributes)
-        carrier: dict[str, str] = {}
+
+        creator = _creator_of(headers) if headers else trace.INVALID_SPAN_CONTEXT
+        kind = trace.SpanKind.CLIENT if creator.is_valid else trace.SpanKind.PRODUCER
+        links = [trace.Link(creator)] if creator.is_valid else []
+        span = self._tracer.start_span(f"send {topic}", kind=kind, attributes=attributes, links=links)
+
         try:
-            propagate.inject(carrier, trace.set_span_in_context(span))
-            delivery = accept((*(header for header in headers if header[0] not in carrier), *encode_headers(carrier)))
+            delivery = accept(headers if creator.is_valid else _with_context_of(span, headers))
         except Exception as error:
             _mark_failed(span, error)
             span.end()
@@ -70,9 +76,7 @@ class Tracing:
             attributes |= _about_record(first)
         else:
             attributes |= _place(first.partition, -1) | {"messaging.batch.message_count": len(records)}
-        senders = [
-            (trace.get_current_span(_context_of(record)).get_span_context(), record) for record in records[:MAX_LINKS]
-        ]
+        senders = [(_creator_of(record.headers), record) for record in records[:MAX_LINKS]]
         links = [trace.Link(sender, _about_record(record)) for sender, record in senders if sender.is_valid]
         name = f"receive {records[0].topic}"
         self._tracer.start_span(name, kind=trace.SpanKind.CLIENT, attributes=attributes, links=links).end()
@@ -85,7 +89,7 @@ class Tracing:
         """
         name = f"process {record.topic}"
         attributes = self._about("process", record.topic, group) | _about_record(record)
-        token = context.attach(_context_of(record))  # brings the sender's baggage, too
+        token = context.attach(_context_of(record.headers))  # brings the sender's baggage, too
         try:
             with self._tracer.start_as_current_span(name, kind=trace.SpanKind.CONSUMER, attributes=attributes) as span:
                 try:
@@ -132,8 +136,19 @@ def _mark_failed(span: trace.Span, error: BaseException) -> None:
     span.set_status(trace.StatusCode.ERROR, str(error))
 
 
-def _context_of(record: Record[Any, Any]) -> context.Context:
-    return propagate.extract({name: value.decode(errors="replace") for name, value in record.headers if value})
+def _context_of(headers: Headers) -> context.Context:
+    return propagate.extract({name: value.decode(errors="replace") for name, value in headers if value})
+
+
+def _creator_of(headers: Headers) -> trace.SpanContext:
+    """The span that the headers name. It is invalid if they name none."""
+    return trace.get_current_span(_context_of(headers)).get_span_context()
+
+
+def _with_context_of(span: trace.Span, headers: Headers) -> Headers:
+    carrier: dict[str, str] = {}
+    propagate.inject(carrier, trace.set_span_in_context(span))
+    return (*(header for header in headers if header[0] not in carrier), *encode_headers(carrier))
 
 
 def _finish(span: trace.Span, delivery: Delivery) -> None:

@@ -35,6 +35,22 @@ def test_one_trace_spans_the_sender_and_the_handler(bootstrap: str, topic: str) 
     assert chain[2].attributes["messaging.consumer.group.name"] == topic
 
 
+async def test_a_record_keeps_its_own_trace_context_and_the_send_span_links_to_it(bootstrap: str, topic: str) -> None:
+    provider, exporter = recording()
+    headers = (("traceparent", b"00-%032x-%016x-01" % (7, 8)), ("tracestate", b"shop=1"))
+    async with Producer(bootstrap, tracer=Tracing(provider)) as relay:
+        await relay.send(topic, b"x", headers=headers)
+
+    async with Consumer(bootstrap, topic) as consumer:
+        assert (await consumer.getone()).headers == headers
+
+    (span,) = exporter.get_finished_spans()
+    assert (span.kind, [(link.context.trace_id, link.context.span_id) for link in span.links]) == (
+        SpanKind.CLIENT,
+        [(7, 8)],
+    )
+
+
 async def test_a_batch_links_to_the_spans_that_sent_it(bootstrap: str, topic: str) -> None:
     provider, exporter = recording()
     async with Producer(bootstrap, tracer=Tracing(provider)) as producer:
