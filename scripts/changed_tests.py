@@ -33,7 +33,7 @@ BY_PATH = {
     "tests/constraints.txt": "packaging",
     "tests/data/releases": "releases",
     "walrusmq/blocking.py": "client",
-    "walrusmq/faststream.py": "client",
+    "walrusmq/faststream": "client",
     "walrusmq/opentelemetry.py": "client",
     "walrusmq/pytest_plugin.py": "testing",
 }

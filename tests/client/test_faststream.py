@@ -1,19 +1,25 @@
 import asyncio
+import contextlib
+import inspect
 import random
+import time
 from unittest import mock
 
 import aiokafka
 import pytest
+from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import ConsumerStoppedError, KafkaError
 from faststream import AckPolicy
 from faststream.exceptions import SetupError
-from faststream.kafka import KafkaRouter, Topic, TopicPartition
+from faststream.kafka import KafkaBroker, KafkaMessage, KafkaRouter, Topic, TopicPartition
 from faststream.kafka import TestKafkaBroker as InMemory
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
-from walrusmq.client import BrokerError, Closed, Producer, Record
+from walrusmq.client import BrokerError, Closed, Consumer, Producer
 from walrusmq.faststream import WalrusBroker
+
+SENT_MS = int(time.time() * 1000)
 
 
 @pytest.fixture(autouse=True)
@@ -215,13 +221,145 @@ async def test_a_handler_that_exceeds_max_poll_interval_ms_gives_its_partition_u
     assert revoked == {(topic, 0)}
 
 
+QUICK_COMMITS = {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 20, "auto_commit_interval_ms": 1}
+
+
+async def committed_beyond(bootstrap: str, group: str, offset: int) -> int:
+    async with asyncio.timeout(PATIENCE_S):
+        while (found := await committed(bootstrap, group)) <= offset:
+            pass
+    return found
+
+
+async def test_workers_commit_only_up_to_the_first_message_that_is_running(bootstrap: str, topic: str) -> None:
+    broker, done, may_end = WalrusBroker(bootstrap), [], asyncio.Event()
+
+    @broker.subscriber(topic, group_id=topic, max_workers=4, **QUICK_COMMITS)
+    async def wait_at_two(number: int) -> None:
+        if number == 2:
+            await may_end.wait()
+        done.append(number)
+
+    async with broker:
+        await broker.start()
+        await broker.publish_batch(*range(20), topic=topic, partition=0)
+        await until(lambda: len(done) == 19)
+        assert await committed_beyond(bootstrap, topic, 1) == 2
+
+        may_end.set()
+        assert await committed_beyond(bootstrap, topic, 2) == 20
+
+
+async def test_a_rebalance_waits_for_the_running_workers(bootstrap: str, topic: str) -> None:
+    broker, begun = WalrusBroker(bootstrap), []
+    subscriber = broker.subscriber(topic, group_id=topic, max_workers=4, **QUICK_COMMITS)
+
+    @subscriber
+    async def end_during_the_rebalance(number: int) -> None:
+        begun.append(number)
+        await until(lambda: subscriber.consumer._consumer._reader.leaving)
+
+    async with broker:
+        await broker.start()
+        await broker.publish_batch(0, 1, 2, topic=topic, partition=0)
+        await until(lambda: len(begun) == 3)
+        async with Consumer(bootstrap, topic, group=topic, assignors=["roundrobin"]):
+            assert (begun, await committed(bootstrap, topic)) == ([0, 1, 2], 3)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize(("is_checked", "expected"), [(False, 0), (True, 1)])
+@pytest.mark.traceback
+async def test_an_unconfirmed_result_that_fails_keeps_its_input_uncommitted(
+    bootstrap: str, topic: str, workers: int, is_checked: bool, expected: int
+) -> None:
+    broker, results = WalrusBroker(bootstrap), []
+
+    @broker.subscriber(topic, group_id=topic, max_workers=workers, auto_offset_reset="earliest")
+    async def forward(word: str) -> None:
+        results.append(await broker.publish(random.Random(1).randbytes(2 << 20), f"{topic}-out", no_confirm=True))
+
+    with contextlib.nullcontext() if is_checked else pytest.raises(BrokerError, match="TOO_LARGE"):
+        async with broker:
+            await broker.start()
+            await broker.publish("a", topic)
+            await until(lambda: results and results[0].done())
+            if is_checked:
+                with pytest.raises(BrokerError, match="TOO_LARGE"):
+                    await results[0]
+
+    assert results[0].exception()
+    assert await committed(bootstrap, topic) == expected
+
+
+async def answers_to_a_handler(broker: KafkaBroker, topic: str, group: str) -> list[object]:
+    """What the calls of ``message.consumer`` return or raise."""
+    where, foreign = aiokafka.TopicPartition(topic, 0), aiokafka.TopicPartition(topic, 9)
+    answers, done = [], asyncio.Event()
+    calls = [
+        lambda consumer: consumer.position(where),
+        lambda consumer: (consumer.highwater(where), consumer.last_stable_offset(where)),
+        lambda consumer: consumer.last_poll_timestamp(where) > 0,
+        lambda consumer: consumer.commit({where: aiokafka.OffsetAndMetadata(2, "note")}),
+        lambda consumer: consumer.commit({foreign: 1}),
+        lambda consumer: consumer.commit({where: "1"}),
+        lambda consumer: consumer.committed(where),
+        lambda consumer: consumer.offsets_for_times({where: SENT_MS + 1}),
+        lambda consumer: consumer.offsets_for_times({where: SENT_MS + 99}),
+        lambda consumer: consumer.beginning_offsets([where]),
+        lambda consumer: consumer.end_offsets([where]),
+        lambda consumer: (consumer.pause(), consumer.paused()),
+        lambda consumer: (consumer.pause(*consumer.assignment()), consumer.resume(), consumer.paused()),
+        lambda consumer: (consumer.resume(where), consumer.paused()),
+        lambda consumer: consumer.seek(foreign, 0),
+        lambda consumer: consumer.seek_to_committed(),
+        lambda consumer: consumer.getone(),
+        lambda consumer: (consumer.assignment(), consumer.subscription(), consumer.partitions_for_topic(topic)),
+        lambda consumer: consumer.topics(),
+    ]
+
+    @broker.subscriber(topic, group_id=group, auto_offset_reset="earliest", ack_policy=AckPolicy.MANUAL)
+    async def ask(message: KafkaMessage) -> None:
+        for call in calls if not answers else ():
+            try:
+                answer = call(message.consumer)
+                answer = await answer if inspect.isawaitable(answer) else answer
+            except (KafkaError, ValueError) as error:
+                answer = type(error)
+            answers.append(getattr(answer, "offset", answer))
+        done.set()
+
+    async with broker, asyncio.timeout(PATIENCE_S):
+        await broker.start()
+        await done.wait()
+    return answers
+
+
+async def test_a_handlers_consumer_answers_as_aiokafkas_does(bootstrap: str, topic: str, monkeypatch) -> None:
+    async with Producer(bootstrap, compression_type=None) as producer:
+        for number in range(3):
+            await producer.send(topic, b"x", partition=0, timestamp_ms=SENT_MS + 2 * number)
+
+    ours = await answers_to_a_handler(WalrusBroker(bootstrap), topic, topic)
+    monkeypatch.undo()
+    assert ours == await answers_to_a_handler(KafkaBroker(bootstrap), topic, f"{topic}-theirs")
+
+    admin = AIOKafkaAdminClient(bootstrap_servers=bootstrap)
+    await admin.start()
+    try:
+        assert [*(await admin.list_consumer_group_offsets(topic)).values()] == [(2, "note")]
+    finally:
+        await admin.close()
+
+
 @pytest.fixture
 def clients(monkeypatch: pytest.MonkeyPatch) -> mock.Mock:
     """Stands for the three clients under a broker."""
     clients = mock.Mock()
-    for name in ("Producer", "Consumer", "Admin"):
-        getattr(clients, name).return_value = mock.AsyncMock(pause=mock.Mock(), seek=mock.Mock())
-        monkeypatch.setattr(f"walrusmq.faststream.{name}", getattr(clients, name))
+    for path in ("Producer", "consumer_driver.Consumer", "Admin"):
+        client = getattr(clients, path.rpartition(".")[2])
+        client.return_value = mock.AsyncMock()
+        monkeypatch.setattr(f"walrusmq.faststream.{path}", client)
     return clients
 
 
@@ -257,28 +395,6 @@ async def test_a_subscribers_options_reach_its_consumer(clients, options, passed
     usual |= {"auto_offset_reset": "latest", "assignors": [], "rebalance_timeout_ms": 300_000}
     assert clients.Consumer.call_args == mock.call(["a:1"], "t", request_timeout_ms=mock.ANY, **usual | passed)
     assert not clients.Producer.called
-
-
-@pytest.mark.parametrize(
-    ("handled", "has_handler", "offset"), [([5], True, 4), ([4], False, 5), ([4, 5], True, 6), ([4, 5], False, None)]
-)
-async def test_a_stop_goes_back_to_the_first_record_that_was_not_handled(clients, handled, has_handler, offset) -> None:
-    driver, consumer, where = await driver_of(clients, max_poll_records=2), clients.Consumer.return_value, ("t", 0)
-    consumer.assignment, consumer.position = lambda: {where, ("t", 1)}, {where: 6}.get
-    consumer.getmany.return_value = {where: [Record(*where, at, 9, None, b"abc", (("h", None),)) for at in (4, 5)]}
-
-    first, _ = records = (await driver.getmany(7, None))[where]
-    assert consumer.getmany.call_args == mock.call(timeout_ms=7, max_records=2)
-    assert (first.serialized_key_size, first.serialized_value_size, first.headers) == (-1, 3, [("h", b"")])
-
-    for at in handled:
-        driver.mark_handled(records[at - 4], has_handler=has_handler)
-    await driver.stop()
-    assert consumer.mock_calls[-2 - bool(offset) :] == [
-        mock.call.pause(),
-        *[mock.call.seek(where, offset)] * bool(offset),
-        mock.call.close(),
-    ]
 
 
 @pytest.mark.parametrize(("error", "kind"), [(Closed("x"), ConsumerStoppedError), (BrokerError(29, "x"), KafkaError)])

@@ -3,7 +3,7 @@
 The task or thread that got a record is its *holder*. The record is *in progress* until its holder asks for more records
 or calls ``commit()``, and is then *handled*. An exception, a cancellation or a signal never marks a record as handled.
 If another task reads meanwhile, the first holder keeps its records in progress through a *claim*. So does the holder
-of a batch from several partitions.
+of a batch from several partitions. A *loan* is a record that stays in progress without a holder, until it is ended.
 
 Nor does leaving a loop mark a record: a ``break`` may come before the work or after it. So in a group, the next read
 after a loop, and the first read of a loop, *repeat* the caller's records in progress.
@@ -15,8 +15,10 @@ import asyncio
 import logging
 import threading
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 from walrusmq.client.consumer.fetcher import Fetcher
@@ -46,6 +48,16 @@ class Claim(NamedTuple):
     since: float
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class Loan:
+    """A record that any task may finish."""
+
+    position: Position
+    epoch: int
+    offset: int
+    since: float
+
+
 class Holdup(NamedTuple):
     """A record that keeps its partition from being committed any further."""
 
@@ -70,6 +82,7 @@ class HandedRecords:
         self._fetcher = fetcher
         self._holder: Holder | None = None
         self._claims: dict[Holder, Claim] = {}
+        self._loans: set[Loan] = set()
         self._loops: weakref.WeakKeyDictionary[Holder, weakref.ref[object]] = weakref.WeakKeyDictionary()
         """The iterator of each holder's newest loop. Python frees it when the loop is left."""
         self._last_repeat: tuple[TopicPartition, int] | None = None
@@ -138,6 +151,27 @@ class HandedRecords:
         self.position = None
         self.read_at = clocks.steady_s()
         self._claims[self._holder] = Claim(positions, self.read_at)
+
+    def lend(self) -> Callable[[], None]:
+        """Make a loan of the one record that has just been handed out. Returns the function that marks it handled."""
+        position = self.position
+        assert position is not None and position.hand == 1  # noqa: PT018
+
+        loan = Loan(position, position.epoch, position.unpacked[position.at - 1].offset, clocks.steady_s())
+        position.hand = 0
+        position.begin(loan.offset)
+        self._loans.add(loan)
+        return partial(self._end_loan, loan)
+
+    def _end_loan(self, loan: Loan) -> None:
+        position = loan.position
+        if loan in self._loans and loan.epoch == position.epoch:
+            position.finish(loan.offset)
+            if position.is_drained:
+                self._fetcher.recheck(position)
+
+        self._loans.discard(loan)
+        self.advanced.set()
 
     def finish(self) -> None:
         """Mark the caller's records as handled."""
@@ -212,6 +246,10 @@ class HandedRecords:
             for position in positions:
                 if holder in position.claims:
                     yield Holdup(position.where, position.claims[holder], _describe_holder(holder), since, since)
+
+        for loan in self._loans:
+            if loan.epoch == loan.position.epoch:
+                yield Holdup(loan.position.where, loan.offset, "its handler hasn't finished", loan.since, loan.since)
 
         last = self.position
         if last is not None and last.hand and self._holder is not None:

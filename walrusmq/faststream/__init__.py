@@ -1,0 +1,91 @@
+"""A FastStream broker that runs on WalrusMQ's clients. Needs the ``faststream`` extra.
+
+FastStream's Kafka broker already has routers, middlewares, AsyncAPI and a test client. This package keeps all that, and
+replaces only the three aiokafka clients underneath. Each *driver* wraps one of our clients in the aiokafka methods
+that FastStream calls.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from walrusmq._extras import the_extra
+from walrusmq.client import Admin, BrokerError, Producer
+from walrusmq.protocol.error_codes import ErrorCode
+
+try:
+    import aiokafka.partitioner
+    from faststream.kafka import KafkaBroker
+    from faststream.kafka.helpers.admin import AdminService, CreateResult
+except ModuleNotFoundError as error:
+    error.add_note(f"walrusmq.faststream needs {the_extra('faststream')}")
+    raise
+
+from walrusmq.faststream.consumer_driver import ConsumerDriver, MarkHandled
+from walrusmq.faststream.options import pick, refuse
+from walrusmq.faststream.producer_driver import ProducerDriver
+
+__all__ = ["WalrusBroker"]
+
+CONNECTION = (
+    "bootstrap_servers",
+    "client_id",
+    "request_timeout_ms",
+    "ssl_context",
+    "sasl_mechanism",
+    "sasl_plain_username",
+    "sasl_plain_password",
+    "sasl_oauth_token_provider",
+)
+PRODUCER = ("compression_type", "linger_ms", "key_serializer", "value_serializer")
+"""Options that have the same name and meaning in FastStream and in the clients."""
+
+
+class WalrusBroker(KafkaBroker):
+    """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker."""
+
+    async def _connect(self) -> Callable[..., Any]:
+        options = self._connection_kwargs
+        refuse("transactions", options["transactional_id"])
+        refuse("a custom partitioner", type(options["partitioner"]) is not aiokafka.partitioner.DefaultPartitioner)
+        connection = pick(options, CONNECTION)
+        if options.get("security_protocol", "").endswith("SSL"):
+            connection.setdefault("ssl_context", ssl.create_default_context())
+        config: Any = self.config.broker_config
+        if not config.consumer_only:
+            acks = options["acks"] if options["acks"] in (0, 1) else "all"
+            producer = ProducerDriver(Producer(**connection, **pick(options, PRODUCER), acks=acks))
+            await config.producer.connect(producer, config.fd_config._serializer, config.broker_codec)
+            config.admin = AdminDriver()
+            await config.admin.connect(**connection)
+        if MarkHandled not in config.broker_middlewares:
+            self.insert_middleware(MarkHandled)
+        builder = config.builder = partial(ConsumerDriver, connection, client_rack=getattr(config, "client_rack", None))
+        return builder
+
+
+class AdminDriver(AdminService):
+    """Creates the topics of subscribers."""
+
+    admin_client: Any
+
+    async def connect(self, **connection_kwargs: Any) -> None:
+        self.admin_client = Admin(**connection_kwargs)
+        await self.admin_client.start()
+
+    async def create_topics(self, topics: list[Any]) -> list[CreateResult]:
+        return [CreateResult(topic.name, await self._create(topic)) for topic in topics]
+
+    async def _create(self, topic: Any) -> BrokerError | None:
+        """Create a topic unless it exists. An error is returned instead of raised, and FastStream logs it."""
+        try:
+            await self.admin_client.create_topic(
+                topic.name, partitions=topic.num_partitions, replication_factor=topic.replication_factor
+            )
+        except BrokerError as error:
+            if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                return error
+        return None
