@@ -16,6 +16,12 @@ MAX_VALUE_LENGTH = 255
 
 SESSION_TIMEOUT = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL = "consumer.heartbeat.interval.ms"
+RESET = "share.auto.offset.reset"
+ISOLATION = "share.isolation.level"
+DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
+COPIES_DEAD_RECORDS = "errors.deadletterqueue.copy.record.enable"
+KAFKAS_DEFAULTS = {RESET: "latest", ISOLATION: "read_uncommitted"}
+"""With them, a new share group skips the jobs that wait for it, and runs those of aborted transactions."""
 _NO_EFFECT = "One of Kafka's group configs. It has no effect here."
 _DURATION = r"[Pp](?=.)(?:[0-9]+[Dd])?(?:[Tt](?=.)(?:[0-9]+[Hh])?(?:[0-9]+[Mm])?(?:[0-9]+(?:[.,][0-9]{0,9})?[Ss])?)?"
 """Narrower than what `parse_iso_duration_ms` reads: as in Kafka, only the seconds may have a fraction."""
@@ -36,18 +42,22 @@ GROUP_CONFIGS = {
     SESSION_TIMEOUT: GroupConfig(Integer(1), meaning="How long a member stays in the group without a heartbeat."),
     HEARTBEAT_INTERVAL: GroupConfig(Integer(1), meaning="The time between heartbeats while the group is stable."),
     "consumer.assignment.interval.ms": GroupConfig(Integer(0)),
-    "errors.deadletterqueue.copy.record.enable": GroupConfig(
-        Boolean(), "false", "Whether a dead letter has the key and value of its record."
+    COPIES_DEAD_RECORDS: GroupConfig(
+        Boolean(),
+        "false",
+        "Whether a dead letter has the key and value of its record. If neither this nor the group's dead-letter topic "
+        "is set, it has them on a cluster without ACLs.",
     ),
-    "errors.deadletterqueue.topic.name": GroupConfig(
+    DEAD_LETTER_TOPIC: GroupConfig(
         Text("a name that doesn't begin with __", r"(?!__).*"),
         "",
-        "The topic for the dead letters of a share group. Empty for none.",
+        "The topic for the dead letters of a share group. If it isn't set, records that run out of deliveries go to "
+        "dlq.share.TOPIC. Set it to an empty name for none.",
     ),
     "share.assignment.interval.ms": GroupConfig(Integer(0)),
-    "share.auto.offset.reset": GroupConfig(
+    RESET: GroupConfig(
         Text("earliest, latest, or by_duration: and a time such as PT1H", f"earliest|latest|by_duration:{_DURATION}"),
-        "latest",
+        "earliest",
         "Where a share group begins in a partition that it hasn't read.",
     ),
     "share.delivery.count.limit": GroupConfig(
@@ -56,9 +66,9 @@ GROUP_CONFIGS = {
     "share.heartbeat.interval.ms": GroupConfig(
         Integer(1), meaning="The time between heartbeats while a share group is stable."
     ),
-    "share.isolation.level": GroupConfig(
+    ISOLATION: GroupConfig(
         Choice("read_committed", "read_uncommitted"),
-        "read_uncommitted",
+        "read_committed",
         "Whether a share group gets the records of open and aborted transactions.",
     ),
     "share.partition.max.record.locks": GroupConfig(
@@ -113,10 +123,10 @@ def number(name: str, configs: Mapping[str, str], settings: Settings) -> int:
     return min(max(int(value), least), most)
 
 
-def text(name: str, configs: Mapping[str, str]) -> str:
+def text(name: str, configs: Mapping[str, str], settings: Settings) -> str:
     """The effective value of a config that isn't numeric, in its plain form."""
     config = GROUP_CONFIGS[name]
-    return config.type.render(config.type.parse(configs.get(name, config.default or ""))) or ""
+    return config.type.render(config.type.parse(configs.get(name, _default(name, settings) or ""))) or ""
 
 
 def accepts_dead_letters(topic_configs: Mapping[str, str]) -> bool:
@@ -128,7 +138,7 @@ def describe_group(configs: Mapping[str, str], settings: Settings) -> list[Confi
     """All configs of a group, by name."""
     rows = []
     for name, config in sorted(GROUP_CONFIGS.items()):
-        synonyms: tuple[Synonym, ...] = (Synonym(name, config.default, ConfigSource.DEFAULT),)
+        synonyms: tuple[Synonym, ...] = (Synonym(name, _default(name, settings), ConfigSource.DEFAULT),)
         if config.default is None:
             synonyms = node_synonyms(_setting_name(name), settings)
         if name in configs:
@@ -150,6 +160,11 @@ def describe_group(configs: Mapping[str, str], settings: Settings) -> list[Confi
             )
         )
     return rows
+
+
+def _default(name: str, settings: Settings) -> str | None:
+    default = GROUP_CONFIGS[name].default
+    return KAFKAS_DEFAULTS.get(name, default) if settings.has_kafkas_share_defaults else default
 
 
 def _setting_name(name: str, bound: str = "") -> str:

@@ -96,9 +96,11 @@ class Settings(
     hosts_listener: str | None = None
     #: Whether a topic's segment.bytes may be under 1 MB, as in Kafka 3. Only the test kit's brokers allow that.
     allows_tiny_segments: bool = False
-    #: Three of Kafka's rules that only strict test brokers follow, since they are slower or can lose records.
+    #: Some of Kafka's rules that only strict test brokers follow, since they are slower or can lose records.
     #: Heartbeats don't come sooner after a change, and a member that seems replaced keeps its session.
     keeps_heartbeat_intervals: bool = False
+    #: A share group begins at the end, gets aborted records, and has no dead-letter topic, unless it is told so.
+    has_kafkas_share_defaults: bool = False
     #: A leader answers acks=1 without its followers.
     answers_acks_1_alone: bool = False
     #: A segment's age, size and retention don't seal it. The test kit does, when the next record arrives.

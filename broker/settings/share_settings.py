@@ -74,5 +74,8 @@ class ShareSettings:
         is_changeable=True,
     )
     errors_deadletterqueue_auto_create_topics_enable: bool = kafkas(
-        Boolean(), False, "Whether a missing topic for dead letters is created.", is_changeable=True
+        Boolean(),
+        False,
+        "Whether the dead-letter topic that a group names is created if it is missing.",
+        is_changeable=True,
     )

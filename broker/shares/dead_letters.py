@@ -1,6 +1,9 @@
 """Dead letters (KIP-1191): a share group's record that was rejected, or delivered too often, goes to another topic.
 
-A record (a *job*) becomes a dead letter in four steps. If its group has no dead-letter topic, it is simply skipped.
+A group that names no dead-letter topic has a *default topic* for each topic that it reads, which is created when it is
+needed. That keeps the records which were delivered too often. The rejected ones are simply skipped.
+
+A record (a *job*) becomes a dead letter in four steps:
 
 1. A worker rejects it, or it comes back after its last allowed delivery: it was released, its lock has expired, or its
    worker has left. `SharePartition` then marks it REJECTED or EXHAUSTED, and never delivers it again.
@@ -12,13 +15,14 @@ A record (a *job*) becomes a dead letter in four steps. If its group has no dead
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Sequence
 from functools import partial
 
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import DEFAULT_COUNT
+from walrusmq.broker.metadata.topics import DEFAULT_COUNT, MAX_NAME_LENGTH
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.peer_requests import append_forwarded_batch
@@ -33,6 +37,7 @@ from walrusmq.protocol.errors import (
     KafkaError,
     KafkaStorageError,
     RequestTimedOut,
+    TopicAlreadyExists,
     UnknownTopicOrPartition,
     error_for,
 )
@@ -59,6 +64,8 @@ READ_TIMEOUT_S = 10.0
 """How long another node, or the object store, has to send the records."""
 RECORD_BYTES = 80
 """An upper bound on a dead letter's size without its key, its value and the text of its headers."""
+DEFAULT_TOPIC_PREFIX = "share."
+"""It follows the prefix of all dead-letter topics. Without it, ``dlq.orders`` could be some consumer's own."""
 TOPIC_CONFIGS = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "LogAppendTime"}
 REASONS = {
     State.REJECTED: "Offset rejected by client.",
@@ -84,6 +91,13 @@ class DeadLetters:
         self._authorizer = new_authorizer(node.settings, node.image, node.metrics, node.clock)
         self._lines = LogBudget(1)
 
+    def topic_for(self, source: str, rules: Rules) -> str:
+        """Where a group's dead letters from a topic go. Empty for nowhere."""
+        if not rules.has_default_topic:
+            return rules.dead_letter_topic
+        prefix = self._node.settings.errors_deadletterqueue_topic_name_prefix
+        return f"{prefix}{DEFAULT_TOPIC_PREFIX}{source}"[:MAX_NAME_LENGTH]
+
     async def write(
         self, group_id: str, source: Partition, dead: Sequence[tuple[int, int, State]], rules: Rules
     ) -> list[int]:
@@ -93,10 +107,11 @@ class DeadLetters:
         """
         # Write nothing if the group no longer has a dead-letter topic, or is reading that very topic, which could loop
         # forever.
-        if rules.dead_letter_topic in ("", source.topic):
+        name = self.topic_for(source.topic, rules)
+        if name in ("", source.topic):
             return [offset for offset, _, _ in dead]
 
-        topic = await self._topic(rules.dead_letter_topic)
+        topic = await self._topic(name, is_default=rules.has_default_topic)
         max_bytes = self._led.log_config(topic).max_message_bytes
 
         contents: Contents = {}
@@ -150,22 +165,24 @@ class DeadLetters:
             )
         return gainer is None
 
-    async def _topic(self, name: str) -> TopicImage:
+    async def _topic(self, name: str, *, is_default: bool) -> TopicImage:
         image = self._node.image
         settings = self._node.settings
         prefix = settings.errors_deadletterqueue_topic_name_prefix
         if not name.startswith(prefix):
             raise InvalidConfig(f"{name!r} doesn't begin with errors.deadletterqueue.topic.name.prefix, {prefix!r}")
 
-        if name not in image.topics_by_name and settings.errors_deadletterqueue_auto_create_topics_enable:
+        may_create = is_default or settings.errors_deadletterqueue_auto_create_topics_enable
+        if name not in image.topics_by_name and may_create:
             wanted = CreatableTopic(name=name, num_partitions=DEFAULT_COUNT, replication_factor=DEFAULT_COUNT)
             wanted.configs = [CreatableTopicConfig(name=key, value=value) for key, value in TOPIC_CONFIGS.items()]
-            await self._node.proposer.propose(TopicPlanner(image, settings).plan(wanted, new_topic_id()))
+            with contextlib.suppress(TopicAlreadyExists):  # another queue was quicker
+                await self._node.proposer.propose(TopicPlanner(image, settings).plan(wanted, new_topic_id()))
 
         topic = image.topics_by_name.get(name)
         if topic is None:
             raise UnknownTopicOrPartition(f"create the topic {name!r}, with errors.deadletterqueue.group.enable=true")
-        if not accepts_dead_letters(topic.configs):
+        if not is_default and not accepts_dead_letters(topic.configs):  # a reader may have auto-created a default one
             raise InvalidConfig(f"the topic {name!r} needs errors.deadletterqueue.group.enable=true")
         return topic
 

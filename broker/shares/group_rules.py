@@ -6,6 +6,7 @@ from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import group_configs
+from walrusmq.broker.settings.group_configs import COPIES_DEAD_RECORDS, DEAD_LETTER_TOPIC, ISOLATION, RESET
 from walrusmq.broker.shares.share_partition import MAX_WINDOW, Rules
 from walrusmq.runtime.text.iso_durations import parse_iso_duration_ms
 from walrusmq.segments.leader.partition import Partition
@@ -21,12 +22,13 @@ class GroupRules:
     def __init__(self, node: NodeParts) -> None:
         self._node = node
         self._cached: dict[str, Rules] = {}
-        self._applied_index = -1
+        self._cached_for = -1, False
 
     def of(self, group_id: str) -> Rules:
         """A group's present rules."""
-        if self._applied_index != self._node.image.applied_index:
-            self._applied_index = self._node.image.applied_index
+        present = self._node.image.applied_index, self._node.settings.has_kafkas_share_defaults
+        if self._cached_for != present:
+            self._cached_for = present
             self._cached = {}
         if group_id not in self._node.image.group_configs:
             group_id = ""
@@ -37,7 +39,8 @@ class GroupRules:
 
     async def first_offset(self, group_id: str, partition: Partition, latest: int) -> int:
         """Where a group begins in a partition that it has never read. Raises KafkaStorageError."""
-        reset = group_configs.text("share.auto.offset.reset", self._node.image.group_configs.get(group_id, {}))
+        configs = self._node.image.group_configs.get(group_id, {})
+        reset = group_configs.text(RESET, configs, self._node.settings)
         if reset == "earliest":
             return partition.log_start_offset
         if reset == "latest":
@@ -50,15 +53,22 @@ class GroupRules:
 
     def _read(self, group_id: str) -> Rules:
         configs = self._node.image.group_configs.get(group_id, {})
-        number = partial(group_configs.number, configs=configs, settings=self._node.settings)
-        text = partial(group_configs.text, configs=configs)
+        settings = self._node.settings
+        number = partial(group_configs.number, configs=configs, settings=settings)
+        text = partial(group_configs.text, configs=configs, settings=settings)
+
+        has_default_topic = DEAD_LETTER_TOPIC not in configs and not settings.has_kafkas_share_defaults
+        copies = text(COPIES_DEAD_RECORDS) == "true"
+        if has_default_topic and COPIES_DEAD_RECORDS not in configs:
+            copies = settings.authorizer == "none"  # nobody has decided that the topic's readers may see these records
 
         return Rules(
             lock_ms=number("share.record.lock.duration.ms"),
             delivery_limit=number("share.delivery.count.limit"),
             window=min(number("share.partition.max.record.locks"), MAX_WINDOW),
             may_renew=text("share.renew.acknowledge.enable") == "true",
-            is_committed_only=text("share.isolation.level") == "read_committed",
-            dead_letter_topic=text("errors.deadletterqueue.topic.name"),
-            copies_dead_records=text("errors.deadletterqueue.copy.record.enable") == "true",
+            is_committed_only=text(ISOLATION) == "read_committed",
+            dead_letter_topic=text(DEAD_LETTER_TOPIC),
+            copies_dead_records=copies,
+            has_default_topic=has_default_topic,
         )

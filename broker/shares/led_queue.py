@@ -311,7 +311,7 @@ class LedQueue:
             ranges = state.given_up
             state.given_up = []
             count = sum(last + 1 - first for first, last in ranges)
-            topic = state.rules.dead_letter_topic
+            topic = self._parts.dead_letters.topic_for(self.partition.topic, state.rules)
             self._warn(
                 f"gives up {count} of the records at offsets {ranges[0][0]} to {ranges[-1][1]} after "
                 f"{state.rules.delivery_limit} deliveries, and {f'moves them to {topic}' if topic else 'skips them'}"

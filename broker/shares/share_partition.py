@@ -4,7 +4,7 @@ Everything below the start offset is done, and nothing from the end offset on wa
 them are covered by *runs*: ranges of offsets in the same state. The *window* limits how many of them may be unfinished.
 
 A record that is rejected, or comes back after ``delivery_limit`` deliveries (`SharePartition._give_back`), is given up.
-If the group has a dead-letter topic, it stays in the window until ``dead_letters.py`` has written it there.
+If it gets a dead letter, it stays in the window until ``dead_letters.py`` has written that.
 """
 
 from __future__ import annotations
@@ -84,6 +84,8 @@ class Rules(NamedTuple):
     is_committed_only: bool = False
     dead_letter_topic: str = ""
     copies_dead_records: bool = False
+    has_default_topic: bool = False
+    """Whether the group names no dead-letter topic, so that only exhausted records go to one of the node's choice."""
 
 
 @dataclass(slots=True)
@@ -411,7 +413,8 @@ class SharePartition:
             self.has_changed = True
 
     def _finish(self, run: OffsetRun, state: State) -> None:
-        if state is DONE or not self.rules.dead_letter_topic:
+        is_kept = self.rules.dead_letter_topic or (self.rules.has_default_topic and state is EXHAUSTED)
+        if state is DONE or not is_kept:
             state = DONE
             run.deliveries = 0
         run.state = state

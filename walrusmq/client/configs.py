@@ -58,27 +58,29 @@ def alter_request(kind: int, name: str, configs: Mapping[str, str | None]) -> In
     )
 
 
-async def ensure_group_config(cluster: Cluster, group: str, name: str, value: str, argument: str | None) -> None:
+async def ensure_group_config(cluster: Cluster, group: str, name: str, value: str, argument: str) -> None:
     """Set a group's config unless it has this value, and wait until the nodes that are up know it.
 
-    ``argument`` names the client's argument that asked for this value, for error messages. If it is None, the value is
-    only a default, and doesn't replace one that was set explicitly.
+    ``argument`` names the client's argument that asked for this value, for error messages. A default doesn't count if
+    the config can be set, since nodes of different releases have different defaults.
     """
     what = f"setting {name} of group {group}"
     request = describe_request(GROUP, group)
 
-    def has_it(response: Any) -> bool:
-        config = configs_in(response, what).get(name)
-        return config is not None and (config.value == value or (argument is None and not config.is_default))
-
     async def knows(node_id: int) -> bool:
         try:
-            return has_it(await cluster.ask_node(node_id, request))
+            config = configs_in(await cluster.ask_node(node_id, request), what).get(name)
         except ConnectError:  # a node that is down learns the config before it leads again
             return True
+        return config is not None and config.value == value
 
+    async def is_known_to_all() -> bool:
+        return all(await asyncio.gather(*map(knows, list(cluster.metadata.nodes))))
+
+    present = None
     try:
-        if has_it(await cluster.retry(what, lambda: cluster.ask(request))):
+        present = configs_in(await cluster.retry(what, lambda: cluster.ask(request)), what).get(name)
+        if present is not None and present.value == value and not present.is_default:
             return
         response = await cluster.retry(what, lambda: cluster.ask(alter_request(GROUP, group, {name: value})))
         result = the_one(response.responses, what)
@@ -86,9 +88,11 @@ async def ensure_group_config(cluster: Cluster, group: str, name: str, value: st
     except BrokerError as error:
         if error.code is not ErrorCode.GROUP_AUTHORIZATION_FAILED:
             raise
-        advice = "this needs the rights DescribeConfigs and AlterConfigs on the group"
-        advice += f": or leave {argument} out" if argument else ""
+        if present is not None and present.value == value and await is_known_to_all():
+            return
+        advice = f"this needs the rights DescribeConfigs and AlterConfigs on the group: or leave {argument} out"
         raise BrokerError(error.code, what, advice) from None
+
     backoff = RequestBackoff(cluster.request_timeout_s)
-    while not all(await asyncio.gather(*map(knows, list(cluster.metadata.nodes)))):
+    while not await is_known_to_all():
         await backoff.wait(what, None)

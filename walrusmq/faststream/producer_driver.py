@@ -58,7 +58,10 @@ class Publication(asyncio.Future[RecordMetadata | None]):
 
     def _count_outcome(self, _: Delivery) -> None:
         self._pending_count -= 1
-        if self._pending_count or self.cancelled():
+        if self._pending_count:
+            return
+        if self.cancelled():  # as after a timeout: the program knows that it has no confirmation
+            self._check_all()
             return
 
         errors = (delivery.batch.error for delivery in self._deliveries if delivery.batch.error is not None)
@@ -67,10 +70,13 @@ class Publication(asyncio.Future[RecordMetadata | None]):
         else:
             self.set_result(self._deliveries[0].result())
 
+    def _check_all(self) -> None:
+        for delivery in self._deliveries:
+            delivery.exception()
+
     def exception(self) -> BaseException | None:
         if (error := super().exception()) is not None:
-            for delivery in self._deliveries:
-                delivery.exception()
+            self._check_all()
         return error
 
     def result(self) -> RecordMetadata | None:

@@ -151,7 +151,8 @@ async def test_sparse_batches_on_another_node_are_read_once_for_many_fetches(
 
 async def test_a_committed_group_does_not_use_what_another_group_has_read_from_another_node(nodes: Nodes) -> None:
     await create(nodes, "t", [1])
-    await share_group(nodes, "committed", share_isolation_level="read_committed")
+    await share_group(nodes, "committed")
+    await configure(nodes, share_isolation_level="read_uncommitted")
     producer = await WireProducer(Route(nodes), adds=True).init()
     await producer.put("t", b"aborted")
     await producer.end(commits=False)

@@ -200,7 +200,8 @@ async def test_a_new_group_begins_where_its_config_says(node: Node) -> None:
 
 @pytest.mark.parametrize("is_sealed", [False, True])
 async def test_a_committed_group_gets_no_aborted_records_and_no_group_gets_markers(node: Node, is_sealed: bool) -> None:
-    await share_group([node], "committed", share_isolation_level="read_committed")
+    await share_group([node], "committed")
+    await configure([node], share_isolation_level="read_uncommitted")
     producer = await WireProducer(Route([node]), adds=True).init()
     for value, commits in ((b"aborted", False), (b"committed", True), (b"aborted", False)):
         await producer.put("t", value)
@@ -502,7 +503,9 @@ async def test_what_is_given_up_or_deleted_before_it_is_done_is_counted_and_logg
         assert await a.take(1) == [(3, b"3", 1)]
     counts = node.services.shares().counts
     assert (counts.exhausted, counts.deleted) == (1, 2)
-    assert "gives up 1 of the records at offsets 0 to 0 after 2 deliveries, and skips them" in caplog.text
+    assert (
+        "gives up 1 of the records at offsets 0 to 0 after 2 deliveries, and moves them to dlq.share.t" in caplog.text
+    )
     assert "skips 2 offsets before 3" in caplog.text
 
 

@@ -133,6 +133,9 @@ class DeadLetterTopic:
     def __init__(self, leader):
         self._leader = leader
 
+    def topic_for(self, source, rules):
+        return rules.dead_letter_topic
+
     async def write(self, group_id, source, dead, rules):
         assert (group_id, source, rules.dead_letter_topic) == ("g", self._leader.partition, "dlq.t")
         self._leader.bench.note(f"letter {dead[0][0]} of {len(dead)}")
@@ -173,6 +176,7 @@ async def test_a_queue_serves_its_waiting_fetches_in_order_once_it_is_loaded(lea
 
 
 async def test_a_new_group_gets_nothing_until_its_start_at_the_first_fetch_is_stored(leader):
+    leader.configure(share_auto_offset_reset="latest")
     leader.write_errors = [MOVING]
     leader.open(NO_OFFSET)
     leader.wait("a")
@@ -257,7 +261,7 @@ async def test_a_queue_closes_only_after_its_last_members_records_are_released_a
     queue.leave("a")
     assert sorted(await leader.after(2)) == ["0 b gets [(0, 0, 2)]", "0 store 0 0-0:0x1 1-3:0x1"]
 
-    leader.configure(share_delivery_count_limit=2)
+    leader.configure(share_delivery_count_limit=2, errors_deadletterqueue_topic_name="")
     queue.leave("b")
     assert await leader.after(2) == [
         "0 WARNING gives up 1 of the records at offsets 0 to 0 after 2 deliveries, and skips them",
@@ -295,7 +299,7 @@ async def test_each_lock_runs_out_at_its_own_time_under_the_rules_of_that_moment
     assert await leader.after(10) == ["3 store 0 0-3:0x1"]
 
     leader.take("a")
-    leader.configure(share_delivery_count_limit=2)
+    leader.configure(share_delivery_count_limit=2, errors_deadletterqueue_topic_name="")
     assert queue.expire_now(1) == 1
     assert await leader.after(0.5) == [
         "0 WARNING gives up 1 of the records at offsets 1 to 1 after 2 deliveries, and skips them",
@@ -471,7 +475,8 @@ async def test_a_queue_without_members_or_without_its_state_leaves_its_letters_t
 
 async def test_the_rules_follow_each_groups_own_configs(leader):
     rules = leader.parts.rules
-    usual = Rules(lock_ms=30_000, delivery_limit=5, window=2000)
+    usual = Rules(lock_ms=30_000, delivery_limit=5, window=2000, is_committed_only=True)
+    usual = usual._replace(copies_dead_records=True, has_default_topic=True)
     assert rules.of("g") == usual
 
     leader.configure(
@@ -479,11 +484,11 @@ async def test_the_rules_follow_each_groups_own_configs(leader):
         share_delivery_count_limit=3,
         share_partition_max_record_locks=100,
         share_renew_acknowledge_enable="false",
-        share_isolation_level="read_committed",
+        share_isolation_level="read_uncommitted",
         errors_deadletterqueue_topic_name="dlq.t",
         errors_deadletterqueue_copy_record_enable="true",
     )
-    assert (rules.of("other"), rules.of("g")) == (usual, Rules(20_000, 3, 100, False, True, "dlq.t", True))
+    assert (rules.of("other"), rules.of("g")) == (usual, Rules(20_000, 3, 100, False, False, "dlq.t", True))
     assert rules.of("g") is rules.of("g")
 
 

@@ -95,6 +95,18 @@ def test_the_letters_of_a_share_group_return_with_their_records_headers(broker, 
         assert has_copy or f"it has no copy of its record, and offset 0 of {topic}-0 is gone" in said.err
 
 
+def test_a_job_that_a_queue_has_given_up_returns_without_any_config(broker, run):
+    broker.send("chores", "dishes", key="k")
+    with ShareConsumer(broker.bootstrap_servers, "chores", group="helpers") as consumer:
+        for _ in range(5):
+            consumer.release(consumer.getone())
+        broker.wait_for_records("dlq.share.chores", 1)
+
+        assert run("share.chores").out == "sent 1 letter to chores\n"
+        job = consumer.getone()
+        assert (job.key, job.value, job.delivery_count) == (b"k", b"dishes", 1)
+
+
 def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run, monkeypatch):
     broker.create_topic("busy")
     write_letters(broker, "busy", *"abcde")
@@ -376,7 +388,7 @@ def test_the_letters_that_a_worker_of_its_own_has_retried_are_left_out(broker, r
 def test_one_run_over_a_dead_letter_topic_keeps_no_letter_from_returning(broker, run, monkeypatch, is_marked):
     topic = f"rerun-{is_marked}"
     if not is_marked:
-        monkeypatch.setattr("walrusmq.client.consumer.dead_letters.DeadLetters._is_retry_topic", lambda _: False)
+        monkeypatch.setattr("walrusmq.client.consumer.dead_letters.DeadLetters.is_retry_topic", lambda _: False)
     fail_in_turn(broker, topic, rounds=1)
     write_letters(broker, topic, "later")
 

@@ -81,9 +81,9 @@ async def test_only_a_released_record_comes_again(queue: Queue) -> None:
     await queue.has_backlog(0)
 
 
-async def test_a_new_group_gets_what_is_sent_after_its_start_and_nothing_older(queue: Queue) -> None:
+async def test_a_new_group_with_latest_gets_what_is_sent_after_its_start_and_nothing_older(queue: Queue) -> None:
     await queue.send("old")
-    async with queue.worker(auto_offset_reset=None) as consumer:
+    async with queue.worker(auto_offset_reset="latest") as consumer:
         await queue.send("new")
         assert (await consumer.getone()).value == b"new"
 

@@ -15,7 +15,7 @@ from support.clients.kit import send_each
 from support.clients.offline import elapsed_s, in_client_time
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
-from walrusmq import Admin, Producer, ShareConsumer, blocking
+from walrusmq import Admin, ShareConsumer, blocking
 from walrusmq.client import ClientError, process_calls
 from walrusmq.client.share import processing as share_processing
 from walrusmq.client.share import session
@@ -390,38 +390,13 @@ async def test_a_worker_whose_topic_is_deleted_says_so_and_becomes_idle(walrus, 
     assert "has no partition for this consumer: is jobs deleted?" in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("before", "level", "expected"),
-    [
-        (None, None, [b"committed"]),
-        (None, "read_uncommitted", [b"aborted", b"committed"]),
-        ("config", None, [b"aborted", b"committed"]),
-        ("group", None, [b"aborted", b"committed"]),
-        ("group", "read_committed", [b"committed"]),
-    ],
-)
-async def test_a_group_that_a_worker_creates_hides_aborted_jobs(walrus, before, level, expected):
-    async with Producer(walrus.bootstrap_servers, transactional_id="shop") as producer:
-        for value, end in ((b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction)):
-            await producer.begin_transaction()
-            await producer.send("jobs", value)
-            await end()
-    if before == "config":
-        await configure(walrus, "share.isolation.level", "read_uncommitted")
-    if before == "group":
-        async with Admin(walrus.bootstrap_servers) as admin:
-            await admin.reset_share_group("g", "earliest", "jobs")
-    async with worker(walrus, isolation_level=level) as consumer:
-        assert [(await consumer.getone()).value for _ in expected] == expected
-
-
 @QUICK_HEARTBEATS
 async def test_a_worker_sets_its_groups_configs_again_after_a_reset(walrus):
     async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
         walrus.reset()
         send_each(walrus, "jobs", "next test")
         assert (await consumer.getone()).value == b"next test"
-        assert (await admin.describe_group_configs("g"))["share.isolation.level"].value == "read_committed"
+        assert not (await admin.describe_group_configs("g"))["share.auto.offset.reset"].is_default
 
 
 @pytest.mark.exits

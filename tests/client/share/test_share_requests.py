@@ -490,7 +490,7 @@ async def test_a_broker_without_share_groups_is_left(queue, flaw):
     ("is_begun", "before", "options", "after"),
     [
         (True, {}, {}, {}),
-        (False, {}, {}, {ISOLATION: "read_committed"}),
+        (False, {}, {}, {}),
         (False, {ISOLATION: "read_uncommitted"}, {}, {ISOLATION: "read_uncommitted"}),
         (True, {ISOLATION: "read_uncommitted"}, {"isolation_level": "read_committed"}, {ISOLATION: "read_committed"}),
         (True, {RESET: "earliest"}, {"auto_offset_reset": "earliest"}, {RESET: "earliest"}),
@@ -498,9 +498,7 @@ async def test_a_broker_without_share_groups_is_left(queue, flaw):
     ],
 )
 @in_client_time
-async def test_a_start_sets_what_the_user_has_chosen_and_a_new_groups_isolation(
-    queue, is_begun, before, options, after
-):
+async def test_a_start_sets_what_the_user_has_chosen_and_nothing_else(queue, is_begun, before, options, after):
     queue.is_begun, queue.configs = is_begun, dict(before)
     async with worker(**options):
         assert (queue.configs, len(queue.requests("IncrementalAlterConfigs"))) == (after, before != after)
@@ -515,7 +513,7 @@ async def test_a_start_sets_what_the_user_has_chosen_and_a_new_groups_isolation(
         (None, {"unreachable_timeout_ms": 6000}, 99, 3, True),
         (None, {"unreachable_timeout_ms": None, "request_timeout_ms": 1000}, 99, 1, True),
         (None, {"auto_offset_reset": "earliest"}, 99, 0, False),
-        ("earliest", {}, 99, 0.25, False),
+        ("earliest", {}, 99, 0, False),
         ("by_duration:PT11S", {}, 99, 0.25, True),
         ("by_duration:PT10S", {}, 99, 10, True),
     ],
@@ -552,6 +550,7 @@ async def test_the_limit_of_another_broker_is_looked_up_once_a_minute(queue, cap
         response("DescribeConfigs", results=[{"error_code": code, "configs": [{"name": LIMIT, "value": value}]}]),
     )
     async with worker() as consumer:
+        queue.asked.clear()
         for pause_s in (0, 59, 1):
             await asyncio.sleep(pause_s)
             queue.put(1, count=2)

@@ -1,4 +1,4 @@
-"""A new share group gets all that is sent after `ShareConsumer.start`, even if its leaders change meanwhile."""
+"""Even with "latest", a new share group gets all that is sent after `ShareConsumer.start`, while leaders change."""
 
 from __future__ import annotations
 
@@ -18,6 +18,8 @@ from walrusmq.client.share.fetcher import ShareFetcher
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
+
+LATEST = {"group": "workers", "auto_offset_reset": "latest"}
 
 
 def before_each_fetch(monkeypatch: pytest.MonkeyPatch, disturb: Callable[[], Awaitable[None]]) -> None:
@@ -44,7 +46,7 @@ async def test_nothing_is_missed_if_the_partition_moves_during_the_start(
                 await roll(nodes, "jobs", leading(nodes, "jobs").node_id % 3 + 1)
 
         before_each_fetch(monkeypatch, move)
-        async with ShareConsumer(nodes[0].bootstrap_servers, "jobs", group="workers") as consumer:
+        async with ShareConsumer(nodes[0].bootstrap_servers, "jobs", **LATEST) as consumer:
             await put(nodes, "jobs", b"new")
             async with asyncio.timeout(PATIENCE_S):
                 assert (await consumer.getone()).value == b"new"
@@ -61,7 +63,7 @@ async def test_a_partition_without_a_leader_is_named_and_the_others_are_read(
             await roll(nodes, topic, node_id)
         await nodes[2].kill()
 
-        consumer = ShareConsumer(nodes[0].bootstrap_servers, "jobs", "down", group="workers", request_timeout_ms=3000)
+        consumer = ShareConsumer(nodes[0].bootstrap_servers, "jobs", "down", **LATEST, request_timeout_ms=3000)
         async with asyncio.timeout(PATIENCE_S), consumer:
             assert "share group workers may miss what is sent to down-0 until" in caplog.text
 
@@ -72,7 +74,7 @@ async def test_a_partition_without_a_leader_is_named_and_the_others_are_read(
 async def test_the_start_returns_before_an_outage_would_end_the_consumer(caplog: pytest.LogCaptureFixture) -> None:
     with Broker() as broker:
         broker.create_topic("jobs")
-        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", group="workers", unreachable_timeout_ms=4000)
+        consumer = ShareConsumer(broker.bootstrap_servers, "jobs", **LATEST, unreachable_timeout_ms=4000)
         with broker.fail("ShareFetch", error="NOT_LEADER_OR_FOLLOWER", times=None):
             async with consumer:
                 assert "share group workers may miss what is sent to jobs-0 until" in caplog.text

@@ -148,7 +148,7 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     "--from-beginning",
     section=BEGIN,
     is_flag=True,
-    help="Start at the oldest record. This is the default, except for a new share group.",
+    help="Start at the oldest record. This is the default, except for a new share group on Apache Kafka.",
 )
 @click.option(
     "--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Start at a time, such as {MOMENTS}."

@@ -25,7 +25,6 @@ MAX_RECORDS = 100
 """How many records are locked at a time. The other workers can't have them meanwhile."""
 IDLE_TIMEOUT_MS = 500
 """Without --follow, the command ends once the brokers have had nothing for this long."""
-BEGINS_AT_THE_END = "A new share group begins at the end, unless it starts with --from-beginning"
 HAS_BEGUN = "--from-beginning only applies to a new share group"
 
 
@@ -67,10 +66,9 @@ async def consume_shared(
                 raise
             if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
                 current.uncancel()
-    if is_new != from_beginning and not worker.output.written_bytes:
-        why = BEGINS_AT_THE_END if is_new else HAS_BEGUN
+    if from_beginning and not is_new and not worker.output.written_bytes:
         reset = command("groups reset", group, "--to", "earliest")
-        tell(f"Group {group} got no records. {why}. {reset} moves it back.", err=True)
+        tell(f"Group {group} got no records. {HAS_BEGUN}. {reset} moves it back.", err=True)
     if worker.has_timed_out:
         await _report_backlog(bootstrap, topics, group)
 

@@ -59,21 +59,20 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     >>> async with Producer("localhost:9092") as producer:
     ...     sent = await producer.send("jobs", b"resize")
-    >>> async with ShareConsumer("localhost:9092", "jobs", group="workers", auto_offset_reset="earliest") as consumer:
+    >>> async with ShareConsumer("localhost:9092", "jobs", group="workers") as consumer:
     ...     async for job in consumer:
     ...         print(job.value, job.delivery_count)
     ...         consumer.accept(job)
     ...         break
     b'resize' 1
 
-    **A new share group begins at the end of its topics**, unless you pass ``auto_offset_reset="earliest"``.
-
     Each record is locked for this worker, for 30 seconds by default. Answer it with `accept`, `release` or `reject`,
     or let `process` do that. A record without an answer goes to another worker when its lock expires. After five
-    deliveries, the group stops delivering the record, which is logged. Records are fetched only while you wait for
-    them, and no more than you ask for.
+    deliveries, the group gives the record up, and WalrusMQ keeps it as a dead letter. Records are fetched only while
+    you wait for them, and no more than you ask for.
 
-    The broker must be WalrusMQ, or Kafka 4.2 or later.
+    The broker must be WalrusMQ, or Kafka 4.2 or later. With WalrusMQ, a new group begins at the first record, and gets
+    only committed records. With Kafka, pass ``auto_offset_reset="earliest"`` and ``isolation_level="read_committed"``.
 
     Args:
         bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
@@ -83,9 +82,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         auto_offset_reset: Where a new group begins. This sets the group's config ``share.auto.offset.reset`` for all
             members, and needs the permission to alter the group's configs. To move a group that has already begun, use
             `Admin.reset_share_group`.
-        isolation_level: Sets the group's config ``share.isolation.level``, which needs the same right. By default, an
-            existing group keeps its level, and a new group gets ``"read_committed"``. If the consumer isn't allowed to
-            set that default, it only logs a warning.
+        isolation_level: Sets the group's config ``share.isolation.level``, which needs the same right.
         key_deserializer: Converts each key from bytes. It isn't called for a null key.
         value_deserializer: Converts each value from bytes. It isn't called for a null value.
         unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
@@ -145,7 +142,6 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._group = group
         self._configs = ShareConfigs(self._cluster, group, auto_offset_reset, isolation_level)
         self._member = ShareMember(self._cluster, group, Subscription(topics, None).names, self._configs.apply)
-        self._reset = auto_offset_reset
 
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._deserializers = Deserializers(
@@ -175,6 +171,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         try:
             await self._cluster.start()
             await self._member.check_broker()
+            await self._configs.check_defaults()
             await self._join()
 
             self._fetcher = fetcher = ShareFetcher(
@@ -183,7 +180,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             self._heartbeats = watched(self._member.run(fetcher.outages, fetcher.notify), "consumer", fetcher.end)
             await fetcher.open()
 
-            if self._reset != "earliest":
+            if not self._configs.begins_at_start:
                 positions = await find_positions(self._cluster, self._group)
                 begun = {where for where, position in positions.items() if position.start_offset is not None}
                 await fetcher.begin(begun, self._leader_wait_s(), self._configs.look_back_s)
@@ -351,7 +348,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._acknowledge(record, AcknowledgeType.PUT_BACK)
 
     def reject(self, record: ShareRecord[K, V]) -> None:
-        """Give the record up. It goes to the group's dead-letter topic, if there is one."""
+        """Give the record up. It is dropped, unless the group names a dead-letter topic."""
         self._acknowledge(record, AcknowledgeType.REJECT)
 
     def renew(self, record: ShareRecord[K, V]) -> None:

@@ -44,6 +44,7 @@ class Delay(StrEnum):
     TRANSACTIONS = "transactions"
     REPLICATION = "replication"
     SEGMENTS = "segments"
+    SHARE_GROUPS = "share-groups"
     LIMITS = "limits"
 
 
@@ -74,8 +75,7 @@ REMEDIES = {
         RECORD_EXAMPLES,
     ),
     Delay.HEARTBEATS: Remedy(
-        "allow 5 s for each change of the group, and 45 s to replace a member that wasn't closed. Give a share group "
-        "share.auto.offset.reset=earliest.",
+        "allow 5 s for each change of the group, and 45 s to replace a member that wasn't closed.",
         {ANY_LIBRARY: "docs/guides/strict-remedies.md#wait-for-heartbeats"},
     ),
     Delay.TRANSACTIONS: Remedy(
@@ -89,6 +89,11 @@ REMEDIES = {
     Delay.SEGMENTS: Remedy(
         "send another record after segment.ms, and don't expect compaction or retention to reach that one.",
         {ANY_LIBRARY: "docs/guides/strict-remedies.md#close-the-newest-segment"},
+    ),
+    Delay.SHARE_GROUPS: Remedy(
+        "give the group share.auto.offset.reset=earliest, share.isolation.level=read_committed and a dead-letter "
+        "topic. With Kafka's defaults, it skips waiting jobs, runs aborted ones, and drops those that keep failing.",
+        {ANY_LIBRARY: "docs/guides/strict-remedies.md#configure-a-share-group"},
     ),
     Delay.LIMITS: Remedy(
         "ask only for what Kafka accepts, as the refusal says.",

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.server.handling import when_ready
+from walrusmq.broker.settings.group_configs import DEAD_LETTER_TOPIC, KAFKAS_DEFAULTS
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing import clocks
@@ -52,6 +53,8 @@ class LateAssignments:
             case "ConsumerGroupHeartbeat":
                 return when_ready(serve(request, context), partial(self._note_heartbeats, request, context))
             case "ShareGroupHeartbeat":
+                if Delay.SHARE_GROUPS in self._delays and request.member_epoch == JOIN_EPOCH:
+                    _note_share_defaults(request.group_id, context)
                 return when_ready(serve(request, context), partial(self._assign_late, request, context))
             case "ShareGroupDescribe":
                 return when_ready(serve(request, context), self._without_withheld)
@@ -124,3 +127,13 @@ def _note_first_rebalance(name: str, context: Context) -> None:
     if delay_ms and not getattr(group, "members", None):
         wait = f"delayed the first rebalance of the group {quoted(name)} by {delay_ms / 1000:g} s"
         note_effect(Delay.FIRST_REBALANCE, f"{wait} ({REBALANCE_DELAY})", context)
+
+
+def _note_share_defaults(name: str, context: Context) -> None:
+    configs = context.node.image.group_configs.get(name, {})
+    defaults = [f"{config}={value}" for config, value in KAFKAS_DEFAULTS.items() if config not in configs]
+    if DEAD_LETTER_TOPIC not in configs:
+        defaults.append("no dead-letter topic")
+
+    if defaults:
+        note_effect(Delay.SHARE_GROUPS, f"gave the share group {quoted(name)} {', '.join(defaults)}", context)

@@ -62,6 +62,7 @@ class Strictness:
     def set_rules(self, settings: Settings) -> None:
         """Turn on those of Kafka's rules that the node must follow by itself."""
         settings.keeps_heartbeat_intervals = Delay.HEARTBEATS in self.delays
+        settings.has_kafkas_share_defaults = Delay.SHARE_GROUPS in self.delays
         settings.answers_acks_1_alone = Delay.REPLICATION in self.delays
         settings.seals_only_on_append = Delay.SEGMENTS in self.delays
 
