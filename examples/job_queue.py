@@ -25,8 +25,7 @@ async def work() -> None:
         await asyncio.sleep(0.1)
         outcomes.append(f"{name}: resized in attempt {job.delivery_count}")
 
-    # Without auto_offset_reset, a new share group would get only the jobs that are sent after it has started.
-    async with ShareConsumer(BROKER, "pictures", group="resizers", auto_offset_reset="earliest") as consumer:
+    async with ShareConsumer(BROKER, "pictures", group="resizers") as consumer:
         await consumer.process(resize, concurrency=2, idle_timeout_ms=500)
 
 
