@@ -22,6 +22,7 @@ from walrusmq import client
 from walrusmq.client.consumer.attempts import ErrorTypes
 from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
 from walrusmq.client.consumer.progress import THREAD
+from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
 )
@@ -389,10 +390,13 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         self._refuse_in_listener()
         super()._close(close)
 
+    def _note_reader(self) -> None:
+        self._client._note_reader()
+
     def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
         """Run one read. If Ctrl-C keeps its records from reaching the caller, the next read returns them."""
         self._refuse_in_listener()
-        self._client._note_reader()
+        self._note_reader()
         return self._run(read(), partial(self._client._give_back, threading.current_thread()))
 
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
@@ -425,10 +429,12 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         batches = self._client.batches(max_records, max_wait_ms=max_wait_ms, max_bytes=max_bytes)
         return BlockingLoop(batches, self._read)
 
+    @notes_reader
     def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         return self._read(self._client.getone)
 
+    @notes_reader
     def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[client.TopicPartition, list[Record[K, V]]]:

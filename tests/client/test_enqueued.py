@@ -193,15 +193,20 @@ async def test_the_commits_go_on_after_a_failure_that_a_callback_has_checked(add
         work.cancel()
 
 
-async def test_a_check_whose_error_ends_the_loop_excuses_nothing(address):
+@pytest.mark.parametrize("is_in_task", [False, True])
+async def test_a_check_whose_error_ends_the_loop_excuses_nothing(address, is_in_task):
     deliveries = []
-    with pytest.raises(BrokerError, match="TOO_LARGE"):  # noqa: PT012
+
+    async def handle(record):
+        deliveries.append(await producer.enqueue("out", result_of(record)))
+        if len(deliveries) == INPUTS:
+            await asyncio.gather(*deliveries)
+
+    with contextlib.suppress(BrokerError):
         async with Producer(address) as producer, Consumer(address, "in", group="g") as consumer:
             try:
-                async for record in consumer:
-                    deliveries.append(await producer.enqueue("out", result_of(record)))
-                    if len(deliveries) == INPUTS:
-                        await asyncio.gather(*deliveries)
+                work = by_loop(consumer, handle)
+                await (asyncio.wait([asyncio.create_task(work)]) if is_in_task else work)
             finally:
                 await asyncio.sleep(SETTLED_S)
 
@@ -297,3 +302,16 @@ def test_blocking_clients_follow_the_same_rule(bootstrap, topic, read, refused, 
                     consumer.getmany()
 
     assert asyncio.run(committed(bootstrap, topic)) == expected
+
+
+async def test_a_task_that_reads_through_a_thread_is_a_reader_too(bootstrap, topic):
+    async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
+        await admin.create_topic(f"{topic}-out", configs={"max.message.bytes": "1000"})
+        await producer.send(topic, b"input")
+
+        with blocking.Consumer(bootstrap, topic, group=topic) as consumer:
+            await asyncio.to_thread(consumer.getone)
+            delivery = await producer.enqueue(f"{topic}-out", TOO_LARGE)
+            with pytest.raises(ClientError, match="commits nothing"):
+                await asyncio.to_thread(consumer.commit)
+            assert delivery.exception()

@@ -53,8 +53,9 @@ attempts = 0
 async def insert(orders):
     global attempts
     attempts += 1
-    if attempts == 1:
+    if attempts == STOP_AT:
         signal.raise_signal(signal.SIGTERM)
+    if attempts == 1:
         raise ConnectionError
 
     print(*(order.value.decode() for order in orders))
@@ -66,14 +67,17 @@ asyncio.run(load(insert))
 
 @pytest.mark.medium
 @pytest.mark.posix("handles SIGTERM in the event loop")
-def test_the_bulk_loader_inserts_and_commits_its_batch_if_sigterm_comes_during_an_outage(walrus: Broker) -> None:
+@pytest.mark.parametrize(("stop_at", "printed", "offset"), [(1, "", 0), (2, "tea milk\n", 2)])
+def test_the_bulk_loader_retries_its_batch_and_commits_it_only_once_it_is_inserted(
+    walrus: Broker, stop_at: int, printed: str, offset: int
+) -> None:
     (loader,) = (source for source, _ in snippets("clients.md") if "def load(" in source)
-    program = loader.replace("localhost:9092", walrus.bootstrap_servers) + FAILING_DATABASE
+    program = loader.replace("localhost:9092", walrus.bootstrap_servers) + f"STOP_AT = {stop_at}" + FAILING_DATABASE
     walrus.send("orders", "tea")
     walrus.send("orders", "milk")
 
-    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60) == "tea milk\n"
-    assert walrus.groups["loader"].offsets == {("orders", 0): 2}
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60) == printed
+    assert walrus.lag("loader") == 2 - offset
 
 
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Delivery", "Producer", "Record"])

@@ -17,10 +17,14 @@ from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from functools import update_wrapper
+from types import MethodType
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 if TYPE_CHECKING:
     from walrusmq.client.producer.batch import Batch, Delivery
+
+Method = TypeVar("Method", bound=Callable[..., Any])
 
 MAX_FAILURES = 10_000
 """How many failures can wait for their checks. After more, the commits never resume."""
@@ -169,3 +173,25 @@ async def wait_for_spans(spans: Collection[Span]) -> None:
     for span in spans:
         if not span.ended.done():
             await asyncio.wrap_future(span.ended)
+
+
+class _Read:
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self._method = method
+        update_wrapper(cast("Any", self), method)
+
+    def __get__(self, consumer: Any, owner: type | None = None) -> Callable[..., Any]:
+        if consumer is None:
+            return self._method
+
+        consumer._note_reader()
+        return MethodType(self._method, consumer)
+
+
+def notes_reader(method: Method) -> Method:
+    """Make a consumer's method call ``_note_reader`` as soon as it is looked up.
+
+    The method may run in another task or thread, as with ``to_thread``, or with ``wait_for`` on Python 3.11. From there
+    it can't reach the context of the caller, who goes on to handle the records.
+    """
+    return cast("Method", _Read(method))

@@ -7,7 +7,6 @@ from support.metadata.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers import describe_topic_partitions as handler
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
-from walrusmq.client.offsets.lookups import _gaps
 from walrusmq.client.offsets.topic_pages import pages
 from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 from walrusmq.segments.segment import SealedSegment
@@ -68,4 +67,8 @@ async def test_gaps_come_without_the_sealed_segments(seed):
     (node, _), sizes = aged(random.Random(seed)), []
     asked = await described(node, sizes, sealed_segment_limit=0, include_gaps=True)
     assert sizes == [0]
-    assert [_gaps(part) for _, part in asked] == [_gaps(part) for _, part in await described(node, [])]
+
+    for (_, part), (_, whole) in zip(asked, await described(node, []), strict=True):
+        ends = [0, *(segment.end_offset for segment in whole.segments[:-1])]
+        between = zip(ends, (segment.first_offset for segment in whole.segments), strict=True)
+        assert [*zip(part.gap_firsts, part.gap_ends, strict=True)] == [gap for gap in between if gap[0] < gap[1]]

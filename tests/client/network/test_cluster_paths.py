@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeResponse
 
 ATTEMPTS_S = [0, 0.02, 0.06, 0.14, 0.3, 0.62, 1.26, 2.26, 3.26, 4.26]
 """When a request with a timeout of five seconds is tried."""
-ADA = {"sasl_plain_username": "ada", "sasl_plain_password": "oysters"}
+ADA = {"sasl_plain_username": "ada", "sasl_plain_password": "oysters", "sasl_mechanism": "PLAIN"}
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ import re
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from types import MethodType, TracebackType
-from typing import Any, Generic, Literal, Self, TypeVar, cast
+from types import TracebackType
+from typing import Any, Generic, Literal, Self, TypeVar
 
 from walrusmq.client.consumer.attempts import CURRENT_ITEM, Attempts, ErrorTypes, check_error_types
 from walrusmq.client.consumer.dead_letters import DeadLetters
@@ -31,6 +31,7 @@ from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.transactional_offsets import Consumed
 from walrusmq.client.consumer.window import LANE_OF
+from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
@@ -51,28 +52,6 @@ from walrusmq.client.tracing import Tracer, for_client
 log = logging.getLogger("walrusmq.client")
 
 T = TypeVar("T")
-Method = TypeVar("Method", bound=Callable[..., Any])
-
-
-class _Read:
-    """A method that notes its caller as a reader as soon as it is looked up.
-
-    Its coroutine may run in another task, as with ``wait_for`` on Python 3.11, and can't reach the caller from there.
-    """
-
-    def __init__(self, method: Callable[..., Any]) -> None:
-        self._method = method
-
-    def __get__(self, consumer: Consumer[Any, Any] | None, owner: type | None = None) -> Callable[..., Any]:
-        if consumer is None:
-            return self._method
-
-        consumer._note_reader()
-        return MethodType(self._method, consumer)
-
-
-def _notes_reader(method: Method) -> Method:
-    return cast("Method", _Read(method))
 
 
 class Consumer(AsyncioOnly, Generic[K, V]):
@@ -424,7 +403,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 else:
                     await self._deserializers.try_to_load(records[0])
 
-    @_notes_reader
+    @notes_reader
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
@@ -435,7 +414,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                     return presented[0]
                 await self._deserializers.try_to_load(records[0])
 
-    @_notes_reader
+    @notes_reader
     async def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[TopicPartition, list[Record[K, V]]]:

@@ -70,7 +70,9 @@ class ShareConfigs:
             found = [configs[name] for configs in known if name in configs]
             return any(config.is_default and config.value == value for config in found)
 
-        self.begins_at_start |= all(RESET in configs and configs[RESET].value == "earliest" for configs in known)
+        if self._reset is None:
+            self.begins_at_start = all(RESET in configs and configs[RESET].value == "earliest" for configs in known)
+
         if self._reset is None and is_default(RESET, "latest") and await self._is_new():
             log.warning(
                 "share group %s skips the jobs that are waiting, as is this broker's default: pass auto_offset_reset="

@@ -138,7 +138,7 @@ class Group:
         try:
             await asyncio.wait([self._joining, self._doubts])
             checkpoint = await self._stop(self._rebalance_timeout_s)
-            if has_ended_well:
+            if has_ended_well and self._reader.progress.describe_crash() is None:
                 self._reader.enqueued.go_on()
 
             began = clock.monotonic()
