@@ -390,7 +390,7 @@ def test_one_listeners_name_may_begin_with_anothers():
 
 async def test_a_listed_user_logs_in_with_the_password_that_is_listed_now(caplog):
     def login(password):
-        return {"sasl_plain_username": "ann", "sasl_plain_password": password}
+        return {"sasl_plain_username": "ann", "sasl_plain_password": password, "sasl_mechanism": "PLAIN"}
 
     caplog.set_level(logging.INFO)
     for listed, wrong in (('user_ann="first" user_bob="b"', "second"), ('user_ann="second"', "first")):

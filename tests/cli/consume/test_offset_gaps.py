@@ -55,7 +55,8 @@ async def test_only_records_are_counted_and_readers_end(tmp_path, capsys, new):
             async with Consumer(address, "t", group=group, auto_offset_reset="earliest") as consumer:
                 assert (await consumer.getone()).value.decode() == values[first]
                 assert [*(await consumer.lag()).values()] == [len(values[first + 1 :])]
-                assert [each.value.decode() async for each in consumer.read(until="end")] == values[first + 1 :]
+                unfinished = values[first:] if group else values[first + 1 :]
+                assert [each.value.decode() async for each in consumer.read(until="end")] == unfinished
                 assert sum((await consumer.lag()).values()) == 0
         assert [each["lag"] for each in json.loads(await said("groups", "list", "--json"))] == [0, 0]
 

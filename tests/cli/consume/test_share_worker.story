@@ -8,7 +8,11 @@ $ consume jobs missing --share-group workers
 ! walrusmq consume: there is no topic missing: `walrusmq topics list -b 127.0.0.1:19091` shows them
 = exit 1
 $ consume jobs --share-group late
-! Group late got no records. A new share group begins at the end, unless it starts with --from-beginning. `walrusmq groups reset late --to earliest -b 127.0.0.1:19091` moves it back.
+| a
+| b
+| c
+| d
+| e
 $ consume jobs --share-group late
 $ consume jobs --share-group late --from-beginning
 ! Group late got no records. --from-beginning only applies to a new share group. `walrusmq groups reset late --to earliest -b 127.0.0.1:19091` moves it back.

@@ -148,7 +148,7 @@ def test_a_share_group_is_consumed_listed_described_reset_and_deleted(
     broker: Broker, capsys: pytest.CaptureFixture[str]
 ) -> None:
     said(capsys, "produce", "chores", "a", "b", "c")
-    assert "A new share group begins at the end" in said(capsys, "consume", "chores", "--share-group", "latecomers")
+    assert said(capsys, "consume", "chores", "--share-group", "latecomers") == "a\nb\nc\n"
     too_late = said(capsys, "consume", "chores", "--share-group", "latecomers", "--from-beginning")
     assert "`walrusmq groups reset latecomers --to earliest -b " in too_late
     assert said(capsys, "consume", "chores", "--share-group", "helpers", "--from-beginning", "--max", "1") == "a\n"

@@ -352,7 +352,7 @@ $ kafka-configs --bootstrap-server 127.0.0.1:19091 --describe --topic missing --
 $ kafka-configs --bootstrap-server 127.0.0.1:19091 --describe --entity-type groups
 | Dynamic configs for group g are:
 | Dynamic configs for group h are:
-|   share.auto.offset.reset=earliest sensitive=false synonyms={DYNAMIC_GROUP_CONFIG:share.auto.offset.reset=earliest, DEFAULT_CONFIG:share.auto.offset.reset=latest}
+|   share.auto.offset.reset=earliest sensitive=false synonyms={DYNAMIC_GROUP_CONFIG:share.auto.offset.reset=earliest, DEFAULT_CONFIG:share.auto.offset.reset=earliest}
 >>> refuse("ListConfigResources", "CLUSTER_AUTHORIZATION_FAILED")
 $ kafka-configs --bootstrap-server 127.0.0.1:19091 --describe --entity-type groups
 | Dynamic configs for group g are:
