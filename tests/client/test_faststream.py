@@ -342,9 +342,9 @@ async def test_a_handlers_consumer_answers_as_aiokafkas_does(bootstrap: str, top
 
     ours = await answers_to_a_handler(WalrusBroker(bootstrap), topic, topic)
     monkeypatch.undo()
-    assert ours == await answers_to_a_handler(KafkaBroker(bootstrap), topic, f"{topic}-theirs")
+    assert ours == await answers_to_a_handler(KafkaBroker(bootstrap.split(",")), topic, f"{topic}-theirs")
 
-    admin = AIOKafkaAdminClient(bootstrap_servers=bootstrap)
+    admin = AIOKafkaAdminClient(bootstrap_servers=bootstrap.split(","))
     await admin.start()
     try:
         assert [*(await admin.list_consumer_group_offsets(topic)).values()] == [(2, "note")]
