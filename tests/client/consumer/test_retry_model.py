@@ -4,7 +4,6 @@ All runs in virtual time, against a real node.
 """
 
 import asyncio
-import math
 from collections import Counter, defaultdict
 from contextvars import ContextVar
 from random import Random
@@ -44,6 +43,7 @@ class Service:
 
         self.failing_rounds = [MAX_ROUNDS] * BAD_RECORDS + chance.choices(FAILING_ROUNDS, k=RECORDS - BAD_RECORDS)
         self.replicas = []
+        self.deploys_s = []
         self.successes = Counter()
         self.attempts_s = defaultdict(list)
         """When the attempts began, by number and round."""
@@ -71,6 +71,7 @@ class Service:
         await serving
 
     async def deploy(self):
+        self.deploys_s.append(self.time.elapsed_s)
         if len(self.replicas) > 1 or self.chance.random() < 0.5:
             await self.stop_replica()
         if not self.replicas or self.chance.random() < 0.5:
@@ -97,12 +98,16 @@ class Service:
         return all(key in self.attempts_s for key in enumerate(last_rounds))
 
     def check_waits(self):
-        has_right_clocks = self.skews_s == [0]
-        for (number, round_), times_s in self.attempts_s.items():
-            if round_:
-                waited_s = times_s[0] - self.attempts_s[number, round_ - 1][-1]
-                assert waited_s <= LAST_WAIT_S * (1 if has_right_clocks else 2) + SLACK_S, "waits add up"
-                assert waited_s >= (WAITS_S[round_ - 1] - 0.01 if has_right_clocks else -math.inf), "too early"
+        for (number, round_), (began_s, *_) in self.attempts_s.items():
+            if not round_:
+                continue
+
+            sent_s = self.attempts_s[number, round_ - 1][-1]
+            if self.skews_s == [0]:
+                assert WAITS_S[round_ - 1] - 0.01 <= began_s - sent_s <= LAST_WAIT_S + SLACK_S
+            else:  # a partition's new reader can't know how long a copy from the future has waited already
+                deploys = sum(sent_s < at_s < began_s for at_s in self.deploys_s)
+                assert began_s - sent_s <= LAST_WAIT_S * (2 + deploys) + SLACK_S, "waits add up"
 
 
 @pytest.mark.medium
