@@ -111,7 +111,7 @@ class Service:
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("seed", seeds(4, 200))
+@pytest.mark.parametrize("seed", seeds(4, 200, 110))
 async def test_each_record_has_one_chain_of_copies_and_no_finished_work_is_repeated(
     virtual_time, tmp_path, monkeypatch, seed
 ):
