@@ -259,10 +259,12 @@ class HandedRecords:
     def describe_crash(self) -> str | None:
         """Say how the task or thread that read last has ended, if that was by an exception."""
         holder = self._holder
-        if isinstance(holder, threading.Thread):
+        if holder is None:
+            return None
+        if not isinstance(holder, asyncio.Task):  # under gevent, the main thread is no instance of Thread
             return f"{holder.name}, which read its records, has crashed" if holder in _crashed else None
 
-        if holder is None or not holder.done() or holder.cancelled() or (error := holder.exception()) is None:
+        if not holder.done() or holder.cancelled() or (error := holder.exception()) is None:
             return None
         return f"{holder.get_name()}, which read its records, has crashed with {described(error)!r}"
 

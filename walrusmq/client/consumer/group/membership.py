@@ -138,8 +138,9 @@ class Group:
         try:
             await asyncio.wait([self._joining, self._doubts])
             checkpoint = await self._stop(self._rebalance_timeout_s)
-            if has_ended_well and self._reader.progress.describe_crash() is None:
-                self._reader.enqueued.go_on()
+            reader = self._reader
+            if has_ended_well and reader.enqueued.has_failure and reader.progress.describe_crash() is None:
+                reader.enqueued.go_on()
 
             began = clock.monotonic()
             await self._commit_last(checkpoint, left_s)
