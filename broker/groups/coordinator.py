@@ -21,7 +21,7 @@ from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.group import Group
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, bytes_of_group, check_group_id
-from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset, TopicPartition
+from walrusmq.broker.groups.offsets import GROUP_RECORDS, IDLE_MS, CommittedOffset, TopicPartition
 from walrusmq.broker.groups.rebalances import Rebalances
 from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import ShareGroup
@@ -290,6 +290,9 @@ class GroupCoordinator:
     async def expire_offsets(self) -> None:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         minutes = self._settings.offsets_retention_minutes
+        if minutes is None and self._settings.has_kafkas_expiry:
+            minutes = IDLE_MS // MS_PER_MINUTE
+
         self.shards.log_clock_jump()
         await self.committed.expire(FOREVER if minutes is None else minutes * MS_PER_MINUTE, self._clock.now_ms)
         if minutes is None:

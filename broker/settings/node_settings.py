@@ -105,8 +105,8 @@ class Settings(
     answers_acks_1_alone: bool = False
     #: A segment's age, size and retention don't seal it. The test kit does, when the next record arrives.
     seals_only_on_append: bool = False
-    #: Set by a strict test broker: retention goes by the records' timestamps alone, as in Kafka.
-    ages_by_timestamp: bool = False
+    #: Retention goes by the records' timestamps alone, and an idle group's offsets expire after a week.
+    has_kafkas_expiry: bool = False
     #: The file that was read, if any.
     file: str | None = None
     #: The run-time values for all nodes and for this one, by dotted name.

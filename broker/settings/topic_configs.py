@@ -154,7 +154,7 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         codec=CODECS[values["compression.type"]],
         retention_ms=retention_ms,
         retention_bytes=retention_bytes,
-        ages_by_timestamp=settings.ages_by_timestamp,
+        ages_by_timestamp=settings.has_kafkas_expiry,
         compaction=compaction,
         is_only_compacted=COMPACT in policy and DELETE not in policy,
         rotates=values["walrus.rotation"] == "on",

@@ -38,7 +38,7 @@ MISTAKES = {
         Edit("client.consumer.reader:Reader._end_turn", "not self.fetcher.is_full", "False"),
     ),
     "one turn follows a block": (rules.DUE_WORK, 8, Edit(f"{CLOCK}.catch_up", "not self.is_behind", "True")),
-    "blocked time counts": (rules.OWN_TIME, 122, Edit(f"{CLOCK}._leave_out", "self._paused_s += blocked_s", "pass")),
+    "blocked time counts": (rules.OWN_TIME, 378, Edit(f"{CLOCK}._leave_out", "self._paused_s += blocked_s", "pass")),
     "a stop drains the window": (
         rules.CLEAN_STOP,
         153,

@@ -602,7 +602,7 @@ class Controls(Waits):
         self._remote.compact()
 
     def apply_retention(self) -> None:
-        """Remove the records that exceed their topic's retention time or size."""
+        """Remove the records that exceed their topic's retention time or size, and the offsets that have expired."""
         self._remote.apply_retention()
 
 

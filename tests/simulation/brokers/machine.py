@@ -111,7 +111,7 @@ class Machine:
         process.enter(lambda: self._make_node(Settings.load(given)))
 
     def _make_node(self, settings: Settings) -> None:
-        settings.ages_by_timestamp = self.world.ages_by_timestamp
+        settings.has_kafkas_expiry = self.world.ages_by_timestamp
         self.node = node = Node(settings, files=self.files, clock=self, bucket=self.world.bucket)
         self.world.checks.watch(self, node)
         self.world.faults.watch_drops(self, node)

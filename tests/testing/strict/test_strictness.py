@@ -395,6 +395,22 @@ def test_the_kit_applies_a_size_limit_to_the_newest_segment(strict):
         assert [record.offset for record in strict.records("t")] == [2, 3, 4]
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_old_records_and_idle_groups_expire_only_with_the_switch(is_strict):
+    with LocalBroker(strict=is_strict) as broker, Admin(broker.bootstrap_servers) as admin:
+        broker.create_topic("t", retention_ms=20 * 86_400_000)
+        broker.send("t", b"imported", timestamp_ms=1)
+        admin.reset_group("paused", "earliest", "t")
+        broker.clock.advance(days=8)
+        broker.apply_retention()
+
+        assert (len(broker.records("t")), len(admin.group_offsets("paused"))) == ((0, 0) if is_strict else (1, 1))
+        notes = noted()
+        assert ("removed the offsets of the idle group 'paused'" in notes) == is_strict
+        assert ("counted new records of 't' as expired" in notes) == is_strict
+
+
 def rules_of(broker):
     """What each delay changes in the node itself."""
 
@@ -403,6 +419,7 @@ def rules_of(broker):
         return {
             Delay.FIRST_REBALANCE: node.services.groups()._limits.initial_delay_ms,
             Delay.HEARTBEATS: (settings.keeps_heartbeat_intervals, settings.group_share_heartbeat_interval_ms),
+            Delay.EXPIRY: settings.has_kafkas_expiry,
             Delay.REPLICATION: settings.answers_acks_1_alone,
             Delay.SEGMENTS: (settings.seals_only_on_append, settings.monitor_check_ms),
         }

@@ -433,6 +433,7 @@ class LocalControls(Contents):
         self._ask_leaders(maintenance.seal_expired, any_partition)
         self._wait_for_leaders(any_partition)
         self._ask_each(lambda node: node.partitions.retention.apply())
+        self._ask_each(lambda node: maintenance.expire_offsets(node.services))
 
     def choose_delays(self, names: Sequence[str]) -> None:
         """Change the delays of the running nodes."""

@@ -11,6 +11,8 @@ from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartitio
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import is_open_past
 from walrusmq.testing.state.records import read_partition
+from walrusmq.testing.strict.delays import Delay
+from walrusmq.testing.strict.notes import NOTES, Note, quoted
 
 __tracebackhide__ = True
 
@@ -44,6 +46,18 @@ async def seal_expired(node: Services, partition: Partition) -> None:
     retention_ms = partition.config.retention_ms
     if retention_ms >= 0 and is_open_past(partition, node.clock.now_ms() - retention_ms):
         await _seal_records(node, partition)
+
+
+async def expire_offsets(node: Services) -> None:
+    """Remove the committed offsets that have expired. By default, only those of a strict broker do."""
+    if (groups := node.groups.started) is None:
+        return
+
+    before = {group.group_id for group in groups.groups()}
+    await groups.expire_offsets()
+    if node.settings.has_kafkas_expiry:
+        for name in before - {group.group_id for group in groups.groups()}:
+            NOTES.add(Note(Delay.EXPIRY.value, f"removed the offsets of the idle group {quoted(name)}"))
 
 
 async def trim_to_size(node: Services, partition: Partition) -> None:

@@ -44,6 +44,7 @@ class Delay(StrEnum):
     TRANSACTIONS = "transactions"
     REPLICATION = "replication"
     SEGMENTS = "segments"
+    EXPIRY = "expiry"
     SHARE_GROUPS = "share-groups"
     LIMITS = "limits"
 
@@ -89,6 +90,10 @@ REMEDIES = {
     Delay.SEGMENTS: Remedy(
         "send another record after segment.ms, and don't expect compaction or retention to reach that one.",
         {ANY_LIBRARY: "docs/guides/strict-remedies.md#close-the-newest-segment"},
+    ),
+    Delay.EXPIRY: Remedy(
+        "give the topic a retention.ms that covers its oldest timestamps, and commit at least once a week.",
+        {ANY_LIBRARY: "docs/guides/strict-remedies.md#outlast-expiry"},
     ),
     Delay.SHARE_GROUPS: Remedy(
         "give the group share.auto.offset.reset=earliest, share.isolation.level=read_committed and a dead-letter "

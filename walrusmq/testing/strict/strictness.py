@@ -49,11 +49,12 @@ class Strictness:
             from walrusmq.testing.strict.late_assignments import LateAssignments
             from walrusmq.testing.strict.late_metadata import LateMetadata
             from walrusmq.testing.strict.late_segments import seal_before_append
+            from walrusmq.testing.strict.old_timestamps import note_old_timestamps
 
             self._topics = LateMetadata(self.delays)
             markers = LateMarkers(self.markers, self.delays)
             assignments = LateAssignments(self.delays, self.given_settings)
-            self._watchers = [seal_before_append, self._topics, assignments, markers]
+            self._watchers = [seal_before_append, note_old_timestamps, self._topics, assignments, markers]
 
     @property
     def settings(self) -> dict[str, int]:
@@ -63,6 +64,7 @@ class Strictness:
         """Turn on those of Kafka's rules that the node must follow by itself."""
         settings.keeps_heartbeat_intervals = Delay.HEARTBEATS in self.delays
         settings.has_kafkas_share_defaults = Delay.SHARE_GROUPS in self.delays
+        settings.has_kafkas_expiry = Delay.EXPIRY in self.delays
         settings.answers_acks_1_alone = Delay.REPLICATION in self.delays
         settings.seals_only_on_append = Delay.SEGMENTS in self.delays
 
