@@ -57,8 +57,6 @@ MS_PER_UNIT = {"log.retention.hours": 3_600_000, "log.retention.minutes": 60_000
 AUTHORIZERS = {"": "none", "org.apache.kafka.metadata.authorizer.StandardAuthorizer": "standard"}
 #: The authorizer of Kafka with ZooKeeper. It has the same rules.
 ACL_AUTHORIZER = "kafka.security.authorizer.AclAuthorizer"
-#: Earlier releases accepted any text for these settings. So an invalid value is ignored with a warning, not refused.
-ONCE_ANY_TEXT = ("group.consumer.migration.policy",)
 #: The explanation that an error gives for rejecting a JAAS setting.
 OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users --help`"
 #: Stands for a value that wasn't given.
@@ -244,9 +242,6 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
         value = setting.type.parse(plain)
     except ValueError as error:
         if source is Source.ENVIRONMENT and not unquoted(text):
-            return UNSET
-        if setting.name in ONCE_ANY_TEXT:
-            logger.warning("%s, but must be %s: ignoring it", reported, setting.type.allowed)
             return UNSET
         if isinstance(error, WrongValue):
             raise SettingError(f"{reported}: {error}") from None

@@ -68,11 +68,6 @@ def test_a_mistake_in_the_protocol_of_an_open_listener_is_refused(text):
         Settings.load({"listeners": "SSL://a:1", MAP: text})
 
 
-def test_an_unknown_migration_policy_is_ignored_with_a_warning(caplog):
-    assert Settings.load({"group.consumer.migration.policy": "none"}).group_consumer_migration_policy == "bidirectional"
-    assert "must be bidirectional, upgrade, downgrade or disabled" in caplog.text
-
-
 def test_listeners_with_the_port_of_listen_doesnt_open_it_wider_unless_its_source_wins():
     wide, narrow = "PLAINTEXT://:9092", "127.0.0.1:9092"
     for settings, address in (

@@ -9,7 +9,7 @@ from collections.abc import Collection
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.consume.record_lines import json_line
 from walrusmq.cli.consume.record_output import Printer, usual_line
@@ -30,7 +30,7 @@ ASSIGNMENT_TIMEOUT_S = 30.0
 @command("register")
 @click.argument("topic")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def register(topic: str, as_json: bool, bootstrap: Servers) -> None:
     """Create a topic unless it exists."""
     from walrusmq.client import Admin
@@ -50,7 +50,7 @@ async def register(topic: str, as_json: bool, bootstrap: Servers) -> None:
 @click.argument("topic")
 @click.argument("value")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def put(topic: str, value: str, as_json: bool, bootstrap: Servers) -> None:
     """Append an entry to a topic."""
     from walrusmq.client import Admin, Producer
@@ -67,7 +67,7 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: Servers) -> None
 @click.argument("topic")
 @click.option("--cursor", default=CURSOR, metavar="NAME", help="Readers with the same name share the entries.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def get(topic: str, cursor: str, as_json: bool, bootstrap: Servers) -> int:
     """Print the next entry of a topic.
 

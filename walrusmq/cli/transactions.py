@@ -13,6 +13,7 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
@@ -99,7 +100,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
 
 @transactions.command("abort")
 @click.argument("name", metavar="TRANSACTIONAL_ID")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@yes_option("Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
 async def abort(name: str, yes: bool, as_json: bool, bootstrap: Servers) -> None:

@@ -54,7 +54,7 @@ def test_a_group_is_listed_described_reset_and_deleted(capsys: pytest.CaptureFix
     dry = said(capsys, "groups", "reset", "billing", "--to", "latest", "--dry-run")
     assert dry.split() == ["TOPIC", "PARTITION", "BEFORE", "AFTER", "sales", "0", "1", "3"]
     assert said(capsys, "consume", "sales", "--group", "billing", "--max", "1") == "b\n"
-    said(capsys, "groups", "reset", "billing", "--to", "99")
+    said(capsys, "groups", "reset", "billing", "--to", "99", "--yes")
     assert "lag 0" in said(capsys, "groups", "describe", "billing")
     said(capsys, "groups", "reset", "billing", "--to", "1h")
     assert "lag 3" in said(capsys, "groups", "describe", "billing")
@@ -133,12 +133,12 @@ def test_a_reset_says_how_it_reads_a_number_that_is_no_offset(
         for age_s in (200, 100, 0):
             producer.send("timed", "x", timestamp_ms=(now_s - age_s) * 1000)
     for to, offset, note in (
-        (3, 3, "There was no group timely"),
+        (3, 3, "There is no group timely"),
         (2, 2, ""),
         (99, 3, "out of range in timed-0"),
         *(((now_s - 150) * ticks, 1, "taken as a timestamp") for ticks in (1, 10**3, 10**6, 10**9)),
     ):
-        assert main(["groups", "reset", "timely", "-t", "timed", "--to", str(to), "--json"]) == 0
+        assert main(["groups", "reset", "timely", "-t", "timed", "--to", str(to), "--json", "--yes"]) == 0
         out, err = capsys.readouterr()
         assert json.loads(out)["partitions"][0]["after"] == offset
         assert note in err if note else not err
@@ -249,7 +249,7 @@ def test_a_live_reset_says_that_another_broker_cannot_do_it(
     with LocalBroker() as other:
         monkeypatch.setenv("WALRUS_BOOTSTRAP", other.bootstrap_servers)
         said(capsys, "produce", "t", "a")
-        refusal = said(capsys, "groups", "reset", "g", "-t", "t", "--to", "1", "--live", code=1)
+        refusal = said(capsys, "groups", "reset", "g", "-t", "t", "--to", "1", "--live", "--yes", code=1)
         assert "this broker can't reset a group while it runs" in refusal
         assert said(capsys, "groups", "list", "--json") == "[]\n"
 
@@ -336,7 +336,7 @@ def test_a_running_group_is_reset_only_with_live_and_a_dry_run_leaves_it_alone(b
         consumer.commit({TopicPartition("running", 0): 2})
         assert "stop the group's members first, or add --live" in said(capsys, *reset, code=1)
         assert main([*reset, "--live", "--dry-run"]) == 0
-        assert "no offset in running-1" in capsys.readouterr().err
+        assert capsys.readouterr().err == "Nothing was changed.\n"  # it has no offset in running-1, which is empty
         assert [
             each["reason"] for each in json.loads(said(capsys, "groups", "describe", "runners", "--json"))["rebalances"]
         ] == ["joined"]

@@ -20,36 +20,50 @@ $ groups reset billing --to end
 = exit 1
 $ groups reset billing -t orders --to ' Oldest ' -n --wait 3
 ! --wait has no effect without --live.
+! There is no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          -       0
 | orders  1          -       0
-! There was no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 ! Nothing was changed.
 $ groups reset billing -t orders --to 1 --json
+! There is no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 | (indented) {"group": "billing", "dry_run": false, "partitions": [{"topic": "orders", "partition": 0, "before": null, "after": 1}, {"topic": "orders", "partition": 1, "before": null, "after": 1}]}
-! There was no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
+$ groups reset biling -t orders --to 0
+! Warning: there is no group biling, so the reset creates it, although billing exists.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups reset billing --by 1
+! A move by 1 is out of range in orders-1: the nearest offset is used.
+! Warning: this skips up to 1 unread record, in orders-0: name the one partition that you mean with --topic and --partition. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ groups reset billing --to 5
 ! Offset 5 is out of range in orders-1: the nearest offset is used.
+! Warning: this skips up to 4 unread records, in orders-0: name the one partition that you mean with --topic and --partition. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups reset billing --to 5 --yes
+! Offset 5 is out of range in orders-1: the nearest offset is used.
+! Warning: this skips up to 4 unread records, in orders-0: name the one partition that you mean with --topic and --partition. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       5
 | orders  1          1       1
-! This skips up to 4 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 $ groups reset billing --to 1h -p 0
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          5       2
 $ groups reset billing -t audit --to latest -n --json
+! Group billing has no offsets in audit, only in orders.
 | (indented) {"group": "billing", "dry_run": true, "partitions": [{"topic": "audit", "partition": 0, "before": null, "after": 2}]}
-! Group billing had no offsets in audit, only in orders.
 $ groups reset billing -t orders:1 -t 'orders:0, 1' -t audit --to 2 --only-back
 ! Offset 2 is out of range in orders-1: the nearest offset is used.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       2
 | orders  1          1       1
 $ groups reset billing -t orders:1 -t audit --to 0
+! Group billing has no offsets in audit, only in orders.
 | TOPIC   PARTITION  BEFORE  AFTER
 | audit   0          -       0
 | orders  1          1       0
-! Group billing had no offsets in audit, only in orders.
 >>> offsets("billing")
 | audit-0@0 orders-0@2 orders-1@0
 $ groups reset billing -p 0 --to 0
@@ -61,14 +75,29 @@ $ groups reset billing -t orders:1 -p 0 --to 0
 $ groups reset billing -t orders:x --to 0
 ! walrusmq groups reset: name partitions either as in --topic orders:0,1 or with --partition (see `walrusmq groups reset --help`)
 = exit 2
+$ groups reset billing -t audit --to 2026-01-31T13:00
+! Warning: that time is 1h in the future, so it means the end. A time without a zone is local: add Z for UTC.
+! This skips up to 2 unread records, in audit-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups reset billing -t audit --to 3
+! Offset 3 is out of range in audit-0: the nearest offset is used.
+! Warning: no partition has offset 3, so it means the end: use --to latest for that.
+! This skips up to 2 unread records, in audit-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups reset billing -t orders:0 --to 30s
+! Warning: the group is behind that time, so this skips up to 3 unread records, in orders-0. --only-back moves no offset forward.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ groups reset billing -t audit --to 12:00 --share
 ! walrusmq groups reset: billing is a consumer group: choose another name, or delete it
 = exit 1
 $ groups reset billing -t audit --to 2026-01-31T12:00:01 -n
-! That time is 1s in the future, so it means the end. A time without a zone is local: add Z for UTC.
+! Warning: that time is 1s in the future, so it means the end. A time without a zone is local: add Z for UTC.
+! This skips up to 2 unread records, in audit-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          0       2
-! This skips up to 2 unread records, in audit-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset billing -t audit --to now -n
 | TOPIC  PARTITION  BEFORE  AFTER
@@ -79,9 +108,10 @@ $ groups reset new -t audit --to 0 --only-back
 # A number beyond all offsets may be a timestamp, in any unit.
 $ groups reset billing -t orders:0 --to 999999999 -n
 ! Offset 999999999 is out of range in orders-0: the nearest offset is used.
+! Warning: no partition has offset 999999999, so it means the end: use --to latest for that.
+! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
-! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset billing -t orders:0 --to 1000000000 -n
 ! No partition has offset 1000000000, so it is taken as a timestamp: 2001-09-09 01:46:40 UTC.
@@ -95,28 +125,29 @@ $ groups reset billing -t orders:0 --to 1769860740000 -n
 ! Nothing was changed.
 $ groups reset billing -t orders:0 --to 1769860740001000000 -n
 ! No partition has offset 1769860740001000000, so it is taken as a timestamp: 2026-01-31 11:59:00 UTC.
+! Warning: the group is behind that time, so this skips up to 3 unread records, in orders-0. --only-back moves no offset forward.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
-! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset billing -t orders:0 --to 1801396800 -n
 ! No partition has offset 1801396800, so it is taken as a timestamp: 2027-01-31 12:00:00 UTC.
-! That time is 365d in the future, so it means the end. A time without a zone is local: add Z for UTC.
+! Warning: that time is 365d in the future, so it means the end. A time without a zone is local: add Z for UTC.
+! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
-! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset billing -t orders:0 --to 1801396801 -n
 ! Offset 1801396801 is out of range in orders-0: the nearest offset is used.
+! Warning: no partition has offset 1801396801, so it means the end: use --to latest for that.
+! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
-! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 >>> alter("ListOffsets", offset=1769860740, when=lambda asked: asked.topics[0].partitions[0].timestamp == -1)
 $ groups reset billing -t orders:0 --to 1769860740 -n
+! This skips up to 1,769,860,738 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       1769860740
-! This skips up to 1,769,860,738 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 >>> lose("DescribeGroups", "version")
 $ groups reset billing -t audit --to 0
@@ -144,47 +175,45 @@ $ groups reset billing --by 1 -t audit
 = exit 1
 $ groups reset billing --by 4 -p 0
 ! A move by 4 is out of range in orders-0: the nearest offset is used.
+! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
-! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 $ groups reset billing --by -6 -p 0
 ! A move by -6 is out of range in orders-0: the nearest offset is used.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          5       0
 $ topics purge orders --older-than 1h -y
-! Group billing hasn't read all that goes from orders-0. Its consumers may then jump to the end, past the records that stay. Stop them first, and after the purge run `walrusmq groups reset billing --topic orders:0 --to earliest -b 127.0.0.1:19091`
+! Group billing hasn't read all that goes from orders-0, and skips that.
 | purged 2 records from orders
 $ groups reset billing --by -1 -p 0 -n
 ! A move by -1 is out of range in orders-0: the nearest offset is used.
 | TOPIC   PARTITION  BEFORE  AFTER
-| orders  0          0       2
-! This skips up to 2 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| orders  0          2       2
 ! Nothing was changed.
 $ groups reset billing --to 1 -p 0 -n
 ! Offset 1 is out of range in orders-0: the nearest offset is used.
 | TOPIC   PARTITION  BEFORE  AFTER
-| orders  0          0       2
-! This skips up to 2 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| orders  0          2       2
 ! Nothing was changed.
 # A move forward counts from the next record, which may be aborted.
 >>> _ = await transaction("a", ("audit", 0), end="commit"); _ = await transaction("b", ("audit", 0), values="xy", end="abort")
 >>> send("audit", "z"); commit("archive", audit=[3])
 $ groups reset archive --by 1 -n
 ! Offset 4 of audit-0 is an aborted record. If the group reads only committed records, its next is at 7: --to 8 skips it.
+! This skips up to 2 unread records, in audit-0. `walrusmq groups skip archive -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          3       5
-! This skips up to 2 unread records, in audit-0. `walrusmq groups skip archive -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset archive --by 3 -n
 ! Offset 4 of audit-0 is an aborted record. If the group reads only committed records, its next is at 7: --to 8 skips it.
+! This skips up to 4 unread records, in audit-0. `walrusmq groups skip archive -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          3       7
-! This skips up to 4 unread records, in audit-0. `walrusmq groups skip archive -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset archive --by 4 -n
+! This skips up to 5 unread records, in audit-0. `walrusmq groups skip archive -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          3       8
-! This skips up to 5 unread records, in audit-0. `walrusmq groups skip archive -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! Nothing was changed.
 $ groups reset archive --by 0 -n
 | TOPIC  PARTITION  BEFORE  AFTER
@@ -193,20 +222,20 @@ $ groups reset archive --by 0 -n
 
 ## A share group is reset too
 $ groups reset workers -t orders --to 1 --share
+! There is no group workers, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          -       1
 | orders  1          -       1
-! There was no group workers, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 $ groups reset workers --by -1 --live
 ! --live has no effect on a share group: its members must be stopped.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       0
 | orders  1          1       0
 $ groups reset workers --to end -n
+! This skips up to 6 unread records, in orders-0, orders-1.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          0       5
 | orders  1          0       1
-! This skips up to 6 unread records, in orders-0, orders-1.
 ! Nothing was changed.
 $ groups describe workers
 | workers: Empty, 0 members, backlog 6, 0 in flight, 2h behind
@@ -221,26 +250,33 @@ $ groups reset billing -t orders --to 1
 ! walrusmq groups reset: resetting group billing: stop the group's members first, or add --live
 = exit 1
 $ groups reset billing -t orders:0 --to 1 --live -n
+! Warning: the group has no offset in orders-1. There, its members begin anew at auto.offset.reset, and may skip records: first give it offsets there.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          -       1
-! The group has no offset in orders-1: there, its members begin anew at auto.offset.reset.
 ! Nothing was changed.
 >>> offsets("billing"); lose("DescribeCluster", "version")
 |
-$ groups reset billing -t orders:0 --to 1 --live --wait 0
+$ groups reset billing -t orders:0 --to 1 --live --wait 0 --yes
+! Warning: the group has no offset in orders-1. There, its members begin anew at auto.offset.reset, and may skip records: first give it offsets there.
+! The members' libraries weren't checked: DescribeCluster failed (version)
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          -       1
-! The group has no offset in orders-1: there, its members begin anew at auto.offset.reset.
-! The members' libraries weren't checked: DescribeCluster failed (version)
 >>> async def stale(_):
 ...     return [type("Client", (), {"client_id": name, "library": library}) for name, library in libraries]
 >>> libraries = [("app", "platformatic-kafka"), ("other", "platformatic-kafka"), ("admin", None)]
 >>> sleep(0.5); patch.setattr(Admin, "list_clients", stale)
 $ groups reset billing -t orders --to 1 --live --wait 0
+! Warning: client app uses @platformatic/kafka, which undoes a reset if it is busy: stop it first.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+% groups reset billing -t orders --to 1 --live --wait 0
+< y
+! Warning: client app uses @platformatic/kafka, which undoes a reset if it is busy: stop it first.
+! Cluster: 127.0.0.1:19091
+! Reset billing anyway? [y/N]: y
 | TOPIC   PARTITION  BEFORE  AFTER
-| orders  0          1       1
-| orders  1          -       1
-! Client app uses @platformatic/kafka, which undoes a reset if it is busy. To be sure, stop it and reset the group again.
+| orders  0          1       1    |
+| orders  1          -       1    |
 >>> sleep(0.5); libraries = [("app", "walrusmq")]; alter("DescribeGroups", members=[], after=1); watch("DescribeGroups", after=1)
 $ groups reset billing --to 1 --live --wait 1
 | TOPIC   PARTITION  BEFORE  AFTER
@@ -268,7 +304,8 @@ $ groups reset billing --to 1 --live
 | orders  0          1       1
 | orders  1          1       1
 ! The offsets are set. Waiting up to 20 s for 1 member to join again.
-! A consumer has committed an older offset in orders-1. Stop it, and set the offset again.
+! walrusmq groups reset: the reset was undone. A consumer has committed an older offset in orders-1. Stop it, and set the offset again.
+= exit 1
 >>> refuse("OffsetFetch", "GROUP_AUTHORIZATION_FAILED", after=1)
 $ groups reset billing --to 1 --live
 | TOPIC   PARTITION  BEFORE  AFTER
@@ -286,6 +323,10 @@ $ groups reset billing --to 0 --live
 $ groups reset billing -t audit --to 0 --live --only-back
 | TOPIC  PARTITION  BEFORE  AFTER
 $ groups reset empty -t audit --to 0 --live
+! Warning: there is no group empty, so the reset creates it, although --live is for one that runs.
+! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups reset empty -t audit --to 0 --live --yes
+! Warning: there is no group empty, so the reset creates it, although --live is for one that runs.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          -       0
-! There was no group empty, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.

@@ -149,8 +149,12 @@ $ groups skip mail -p 0 -o 3 --wait 0 --json
 ~ bar: reading orders-0 (1 of 1)
 ~ no bar
 | (indented) {"group": "mail", "dry_run": false, "skipped": {"topic": "orders", "partition": 0, "offset": 3, "timestamp": 1769860800000, "key": null, "value_base64": "/3h4eHh4eHh4eHh4eHh4eHh4eHh4"}, "dead_letter_topic": "dlq.orders", "good_records": 2, "good_records_topic": "dlq.orders.good", "outcome": "unknown"}
-$ groups skip billing -t audit -o 0 --wait 0 --dead-letter dlq.orders
-! Group billing has only read orders so far, not audit.
+$ groups skip billing -t audit -o 0
+! Warning: group billing has only read orders so far, not audit.
+! walrusmq groups skip: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups skip billing -t audit -o 0 --wait 0 --dead-letter dlq.orders --yes
+! Warning: group billing has only read orders so far, not audit.
 ~ bar: reading dlq.orders-0 (1 of 1)
 ~ bar: reading audit-0 (1 of 1)
 ~ no bar
@@ -252,10 +256,14 @@ $ groups skip billing -p 0 -o 3
 ! Group billing can't be watched: the offsets of group billing: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
 >>> one = await member("billing", "orders", group_protocol="classic", heartbeat_interval_ms=100)
 $ groups skip billing -p 0 -o 4
+! Warning: the group has no offset in orders-1. There, its members begin anew at auto.offset.reset, and may skip records: first give it offsets there.
+! walrusmq groups skip: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ groups skip billing -p 0 -o 4 --yes
+! Warning: the group has no offset in orders-1. There, its members begin anew at auto.offset.reset, and may skip records: first give it offsets there.
 | TOPIC   PARTITION  OFFSET  KEY   VALUE
 | orders  0          4       null  e
 | skipped offset 4 of orders-0, and kept it in dlq.orders
-! The group has no offset in orders-1: there, its members begin anew at auto.offset.reset.
 ! Waiting up to 30 s for the group to move. Start its consumers if they have exited.
 ! Group billing reads orders-0 again, and has no record left there.
 $ groups skip billing -p 1 -o 0 --wait 0 -n

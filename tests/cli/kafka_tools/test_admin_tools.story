@@ -12,8 +12,8 @@ $ kafka-topics --bootstrap-server 127.0.0.1:19091 --list --command-config p --to
 ~ 0 s: ApiVersions
 ~ 1 s: ApiVersions
 ~ 1 s: ApiVersions
-| a
-= after 1 s
+! walrusmq kafka-topics: --topic may be given only once (see `walrusmq kafka-topics --help`)
+= exit 1 after 1 s
 >>> lose("ApiVersions", "refused"); file("p", "default.api.timeout.ms=2000")
 $ kafka-topics --bootstrap-server 127.0.0.1:19091 --list --command-config p
 ! walrusmq kafka-topics: ApiVersions failed (refused). Trying again.
@@ -146,6 +146,7 @@ $ kafka-get-offsets --bootstrap-server 127.0.0.1:19091 --topic-partitions a,:0-1
 ! walrusmq kafka-get-offsets: skipping a-1: it has no leader
 | a:0:2
 | b:0:0
+= exit 1
 >>> refuse("ListOffsets", "NOT_LEADER_OR_FOLLOWER", {"partition_index": 0}, offset=-1, times=1)
 $ kafka-get-offsets --bootstrap-server 127.0.0.1:19091 --topic a --partitions 0 --time 0
 | a:0:0
@@ -153,9 +154,11 @@ $ kafka-get-offsets --bootstrap-server 127.0.0.1:19091 --topic a --partitions 0 
 $ kafka-get-offsets --bootstrap-server 127.0.0.1:19091 --topic a
 ! walrusmq kafka-get-offsets: skipping a-0: finding an offset of a-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this) [org.apache.kafka.common.errors.TopicAuthorizationException]
 | a:1:0
+= exit 1
 >>> refuse("ListOffsets", "INVALID_REQUEST", when=lambda asked: asked.topics[0].partitions[0].timestamp == -3)
 $ kafka-get-offsets --bootstrap-server 127.0.0.1:19091 --topic b --time -3
 ! walrusmq kafka-get-offsets: skipping b-0: finding its offset: INVALID_REQUEST
+= exit 1
 $ kafka-get-offsets --bootstrap-server 127.0.0.1:19091 --topic-partitions __.*:0,
 | __consumer_offsets:0:0
 
@@ -173,6 +176,7 @@ $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --gro
 |
 | Error: Executing consumer group command failed due to Text cannot be parsed to a Duration
 ! walrusmq kafka-consumer-groups: Text cannot be parsed to a Duration
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic a:0 --to-datetime 2026-01-31T12:00:00.6 --export --execute
 | a,0,3
 |
@@ -184,11 +188,13 @@ $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --gro
 |
 | Error: Executing consumer group command failed due to --to-datetime takes a time such as 2025-01-31T08:00:00.000, not '2026-02-31T12:00:00'
 ! walrusmq kafka-consumer-groups: --to-datetime takes a time such as 2025-01-31T08:00:00.000, not '2026-02-31T12:00:00'
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic a:0 --to-datetime yesterday
 ! walrusmq kafka-consumer-groups: nothing is changed without --execute
 |
 | Error: Executing consumer group command failed due to --to-datetime takes a time such as 2025-01-31T08:00:00.000, not 'yesterday'
 ! walrusmq kafka-consumer-groups: --to-datetime takes a time such as 2025-01-31T08:00:00.000, not 'yesterday'
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic a:0 --to-offset 0 --export --dry-run
 | a,0,0
 |
@@ -205,6 +211,7 @@ $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --gro
 |
 | Error: Executing consumer group command failed due to The partitions "a-2" do not exist
 ! walrusmq kafka-consumer-groups: The partitions "a-2" do not exist
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic a:0 --all-topics --to-current
 ! walrusmq kafka-consumer-groups: give exactly one of --topic, --all-topics (see `walrusmq kafka-consumer-groups --help`)
 = exit 1
@@ -216,21 +223,25 @@ $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --gro
 | GROUP           TOPIC           PARTITION  NEW-OFFSET
 | g               a               0          1
 | h               a               1          0
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --group h --from-file short
 ! walrusmq kafka-consumer-groups: nothing is changed without --execute
 |
 | Error: Executing consumer group command failed due to line 1 of short isn't group,topic,partition,offset
 ! walrusmq kafka-consumer-groups: line 1 of short isn't group,topic,partition,offset
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --from-file wrong
 ! walrusmq kafka-consumer-groups: nothing is changed without --execute
 |
 | Error: Executing consumer group command failed due to line 2 of wrong isn't group,topic,partition,offset
 ! walrusmq kafka-consumer-groups: line 2 of wrong isn't group,topic,partition,offset
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --from-file missing
 ! walrusmq kafka-consumer-groups: nothing is changed without --execute
 |
 | Error: Executing consumer group command failed due to can't read missing: No such file or directory
 ! walrusmq kafka-consumer-groups: can't read missing: No such file or directory
+= exit 1
 >>> offsets("g"); admin.reset_share_group("workers", {("a", 0): 0})
 | a-0@1 b-0@0
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --all-groups --all-topics --to-earliest --export --dry-run
@@ -242,11 +253,13 @@ $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --gro
 |
 | Error: Executing consumer group command failed due to Group workers is not a consumer group.
 ! walrusmq kafka-consumer-groups: Group workers is not a consumer group.
+= exit 1
 >>> refuse("DescribeGroups", "GROUP_AUTHORIZATION_FAILED")
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic a:0 --to-earliest --dry-run
 |
 | Error: Executing consumer group command failed due to java.util.concurrent.ExecutionException: org.apache.kafka.common.errors.GroupAuthorizationException: Group authorization failed.
 ! walrusmq kafka-consumer-groups: java.util.concurrent.ExecutionException: org.apache.kafka.common.errors.GroupAuthorizationException: Group authorization failed.
+= exit 1
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --delete --all-groups
 | Deletion of requested consumer groups ('g', 'h') was successful.
 $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --all-groups --all-topics --to-earliest --dry-run
@@ -301,6 +314,7 @@ $ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --list --state
 |
 | Error: Executing consumer group command failed due to ListGroups failed (version)
 ! walrusmq kafka-consumer-groups: ListGroups failed (version)
+= exit 1
 
 ## Settings, quotas and users of all kinds are changed
 >>> file("quotas", "producer_byte_rate=5\nconsumer_byte_rate=7"); commit("g", a=[0]); admin.alter_group_configs("h", {"share.auto.offset.reset": "earliest"})
@@ -402,6 +416,7 @@ $ kafka-acls --bootstrap-server 127.0.0.1:19091 --remove --group g
 % kafka-acls --bootstrap-server 127.0.0.1:19091 --remove --group g
 < n
 | Are you sure you want to delete all ACLs for resource filter `ResourcePattern(resourceType=GROUP, name=g, patternType=LITERAL)`? (y/n)
+= exit 1
 $ kafka-acls --bootstrap-server 127.0.0.1:19091 --list --principal --operation Read --group g
 | Current ACLs for resource `ResourcePattern(resourceType=GROUP, name=g, patternType=LITERAL)`:
 | <09>(principal=User:a, host=*, operation=READ, permissionType=ALLOW)
@@ -426,3 +441,41 @@ $ kafka-acls --bootstrap-server 127.0.0.1:19091 --list --principal User:a --prin
 | <09>(principal=User:a, host=*, operation=READ, permissionType=ALLOW)
 |
 | ACLs for principal `User:b`
+
+## A slip that Kafka's tool would carry out is refused
+>>> topic("q"); send("q", "abc"); commit("g", q=[1]); file("plan", "q,0,30")
+$ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic q --to-offset 30 --execute
+! walrusmq kafka-consumer-groups: q-0 has no offset 30, so it gets 3
+! Warning: the place is beyond the end of q-0, so group g skips all unread records there: use --to-latest for that.
+! walrusmq kafka-consumer-groups: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic q --to-datetime 2026-01-31T13:00:00 --execute
+|
+| Warn: Partition 0 from topic q is empty. Falling back to latest known offset.
+! Warning: the place is beyond the end of q-0, so group g skips all unread records there: use --to-latest for that.
+! walrusmq kafka-consumer-groups: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --from-file plan --execute
+! walrusmq kafka-consumer-groups: q-0 has no offset 30, so it gets 3
+! Warning: the place is beyond the end of q-0, so group g skips all unread records there: use --to-latest for that.
+! walrusmq kafka-consumer-groups: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> offsets("g")
+| q-0@1
+$ kafka-consumer-groups --bootstrap-server 127.0.0.1:19091 --reset-offsets --group g --topic q --to-offset 30 --execute --yes
+! walrusmq kafka-consumer-groups: q-0 has no offset 30, so it gets 3
+! Warning: the place is beyond the end of q-0, so group g skips all unread records there: use --to-latest for that.
+|
+| GROUP           TOPIC           PARTITION  NEW-OFFSET
+| g               q               0          3
+$ kafka-topics --bootstrap-server 127.0.0.1:19091 --delete --topic q other
+! walrusmq kafka-topics: 'other' belongs to no flag: put its flag before it, or leave it out (see `walrusmq kafka-topics --help`)
+= exit 1
+$ kafka-topics --bootstrap-server 127.0.0.1:19091 --create --topic r --config retention.ms=1 --config retention.ms=2
+! walrusmq kafka-topics: --config gives retention.ms two values (see `walrusmq kafka-topics --help`)
+= exit 1
+$ kafka-topics --bootstrap-server 127.0.0.1:19091 --create --topic q --if-not-exists true
+! walrusmq kafka-topics: 'true' belongs to no flag, and has no effect
+$ kafka-console-producer --bootstrap-server 127.0.0.1:19091 --topic q --reader-property parse.keys=true
+! walrusmq kafka-console-producer: there is no property parse.keys: did you mean parse.key?
+= exit 1

@@ -76,11 +76,12 @@ $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic never --comm
 ! walrusmq kafka-console-consumer: topic never: there is no such topic or partition: `walrusmq topics list -b 127.0.0.1:19091 --command-config FOLDER/p` shows them [org.apache.kafka.common.errors.UnknownTopicOrPartitionException]. Trying again.
 ! walrusmq kafka-console-consumer: topic never: there is no such topic or partition: `walrusmq topics list -b 127.0.0.1:19091 --command-config FOLDER/p` shows them [org.apache.kafka.common.errors.UnknownTopicOrPartitionException]
 ! Processed a total of 0 messages
-= after 1 s
+= exit 1 after 1 s
 >>> refuse("Metadata", "TOPIC_AUTHORIZATION_FAILED", {"name": "t"})
 $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic t --command-config p 
 ! walrusmq kafka-console-consumer: topic t: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this) [org.apache.kafka.common.errors.TopicAuthorizationException]
 ! Processed a total of 0 messages
+= exit 1
 >>> send("t", [b"\x00\x07", ("\x1b\t", "a\nb\x07")], headers=[("h\x1b", None)])
 $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic t --partition 0 --offset 2 --max-messages 2 --skip-message-on-error --value-deserializer org.apache.kafka.common.serialization.ShortDeserializer
 ! walrusmq kafka-console-consumer: skipping a record: t-0 at offset 2 doesn't fit the deserializer: unpack requires a buffer of 2 bytes
@@ -139,7 +140,7 @@ $ kafka-console-producer --bootstrap-server 127.0.0.1:19091 --topic t --max-bloc
 ~ Producer(acks='all', batch_bytes=16384, client_id='console-producer', compression_type=None, delivery_timeout_ms=120000, linger_ms=0, max_buffer_bytes=33554432, request_timeout_ms=10000)
 ~ Producer(acks='all', batch_bytes=16384, client_id='console-producer', compression_type=None, delivery_timeout_ms=120000, linger_ms=0, max_buffer_bytes=33554432, request_timeout_ms=10000)
 ! walrusmq kafka-console-producer: not all records were stored: ApiVersions failed (refused)
-= after 1 s
+= exit 1 after 1 s
 >>> refuse("Produce", "TOPIC_AUTHORIZATION_FAILED"); watch("Produce")
 $ kafka-console-producer --bootstrap-server 127.0.0.1:19091 --topic t --sync
 < a

@@ -4,7 +4,6 @@
 
 ## A line is read by Kafka's rules
 $ 'C:\kafka\kafka-topics.bat' stray ' ' -version --
-! walrusmq kafka-topics: 'stray' belongs to no flag, and has no effect
 ! walrusmq kafka-topics: this is WalrusMQ x.y.z, which follows this version of Kafka:
 | 4.4.0
 $ kafka-run-class

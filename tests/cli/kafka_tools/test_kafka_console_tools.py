@@ -73,22 +73,16 @@ def test_kafka_topics_still_takes_our_own_flags_and_units(monkeypatch: pytest.Mo
 @pytest.mark.parametrize(
     ("line", "named"),
     [
-        ("--list --topic other --topic kept", "--topic is given more than once"),
-        ("--list --topic kept -b 127.0.0.1:1", "--bootstrap-server is given more than once"),
-        ("--list --topic kept --partitions 3 --replication-factor 1", "effect: --partitions, --replication-factor"),
-        ("--list --topic kept -cpreallocate=true --config retention.ms=1", "no effect: -c, --config"),
-        ("--describe --topic kept --if-not-exists --command-config ''", "no effect: --if-not-exists"),
-        ("--create --topic kept-too --partitions 1 --partitions '2 ' --exclude-internal", "effect: --exclude-internal"),
+        ("--list --topic other --topic kept", "--topic may be given only once"),
+        ("--list --topic kept --partitions 3", "--partitions needs --create or --alter"),
+        ("--describe --topic kept --if-not-exists", "--if-not-exists needs --create"),
+        ("--create --topic kept --partitions 1 --partitions 2", "--partitions may be given only once"),
     ],
 )
-def test_kafka_topics_warns_of_flags_that_it_has_always_passed_over(
+def test_kafka_topics_refuses_repeated_and_needless_flags(
     line: str, named: str, broker: Broker, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    run("kafka-topics --create --topic kept --if-not-exists", broker.bootstrap_servers)
-    done = run(f"kafka-topics {line}", broker.bootstrap_servers)
-
-    assert done.status == 0
-    assert "kept" in done.output
+    assert run(f"kafka-topics {line}", broker.bootstrap_servers) == (1, "")
     assert named in capsys.readouterr().err
 
 
@@ -157,10 +151,10 @@ def test_what_kafka_would_ignore_is_named(broker: Broker, capsys: pytest.Capture
     assert all(name in errors for name in ("'true' belongs to no flag", "no effect: --execute", "here: retries"))
 
 
-def test_a_refusal_keeps_kafkas_exit_code_and_names_kafkas_exception(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_refusal_exits_with_1_and_names_kafkas_exception(capsys: pytest.CaptureFixture[str]) -> None:
     with Broker(acls=[]) as broker:
         for line in ("producer --topic a", "consumer --topic a --partition 0"):
-            assert run(f"kafka-console-{line}", broker.bootstrap_servers, "line\n") == (0, "")
+            assert run(f"kafka-console-{line}", broker.bootstrap_servers, "line\n") == (1, "")
             assert "TopicAuthorizationException" in capsys.readouterr().err
 
 

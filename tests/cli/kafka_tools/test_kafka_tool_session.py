@@ -1,4 +1,4 @@
-"""Our console tools print what Kafka's own print, and exit with the same codes.
+"""Our console tools print what Kafka's own print, and exit with the same codes, unless those hide a failure.
 
 To record the session again, after you have added lines or changed a broker's answer:
 
@@ -45,7 +45,7 @@ def run_kafkas(workshop: Workshop) -> Iterator[Run]:
 
 def play_with_walrusmq(run: Run, folder: Path) -> str:
     with Broker(authorizer="standard", super_users="User:ANONYMOUS") as broker:
-        return play(SESSION.read_text("utf-8"), run, broker.bootstrap_servers, folder)
+        return play(SESSION.read_text("utf-8"), run, broker.bootstrap_servers, folder, are_ours=run is run_ours)
 
 
 def play_with_kafka(run: Run, folder: Path) -> str:
@@ -57,7 +57,7 @@ def play_with_kafka(run: Run, folder: Path) -> str:
 
     folder.mkdir()
     with running_kafka(folder, KAFKA_WITH_ACLS) as address:
-        return play(SESSION.read_text("utf-8"), run_and_settle, address, folder)
+        return play(SESSION.read_text("utf-8"), run_and_settle, address, folder, are_ours=run is run_ours)
 
 
 @pytest.mark.medium

@@ -36,8 +36,8 @@ def test_a_flag_without_effect_is_named(broker: Broker, capsys: pytest.CaptureFi
     assert main(["kafka-storage", "format", "-c", "server.properties", "-t", "id", "--standalone"]) == 0
     assert "no effect: --cluster-id, --standalone" in capsys.readouterr().err
 
-    assert main(["kafka-broker-api-versions", "-b", "127.0.0.1:1", "-b", broker.bootstrap_servers]) == 0
-    assert "--bootstrap-server is given more than once" in capsys.readouterr().err
+    assert main(["kafka-broker-api-versions", "-b", "127.0.0.1:1", "-b", broker.bootstrap_servers]) == 2
+    assert "is given 2 times" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

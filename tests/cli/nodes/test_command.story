@@ -78,6 +78,7 @@ $ node drain 1
 
 ## A removal warns, and shows each new state once
 >>> start()
+>>> from walrusmq.broker.metadata.value_changes import ValueChange
 >>> def cluster(**more):
 ...     others = [NodeDetails(node_id=2, state="live", rack="east"), NodeDetails(node_id=3, state="dead", host="h")]
 ...     edit("DescribeCluster", lambda response: put(response, details=[others[1], others[0], *response.details], **more))
@@ -95,8 +96,8 @@ $ node remove 1
 >>> cluster(removal_effects=[ReportedWarning(what="a limit goes", advice="set it")]); answers("2 left", "2 left", "1 left")
 % node remove 2
 ~ 0 s: DescribeCluster [2]
-! warning: a limit goes: set it
-! warning: node 2 is the last in rack east. With 2 racks left, losing one can stop the cluster
+! note: a limit goes: set it
+! note: node 2 is the last in rack east. With 2 racks left, losing one can stop the cluster
 ~ 0 s: UnregisterBroker (2, False)
 | 2 left
 ~ 1 s: UnregisterBroker (2, False)
@@ -109,38 +110,48 @@ $ node remove 1
 % node remove 3
 < no
 ~ 0 s: DescribeCluster [3]
-! warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas
+! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ! Cluster: 127.0.0.1:19091
-! Remove node 3 anyway? Without an answer, it goes ahead in 30 s. [y/n]: (no newline)
+! Remove node 3 anyway? [y/N]: no
 = exit 130
 >>> cluster(copies=short); answers()
 % node remove 3 --lose-records
 < Y
 ~ 0 s: DescribeCluster [3]
-! warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas
+! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ! Cluster: 127.0.0.1:19091
-! Remove node 3 anyway? Without an answer, it goes ahead in 30 s. [y/n]: (no newline)
+! Remove node 3 anyway? [y/N]: Y
 ~ 0 s: UnregisterBroker (3, True)
 | node 3 is removed. You can delete its data folder.
->>> cluster(copies=short); answers()
+>>> cluster(copies=short)
 % node remove 3
 ~ 0 s: DescribeCluster [3]
-! warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas
+! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ! Cluster: 127.0.0.1:19091
-! Remove node 3 anyway? Without an answer, it goes ahead in 30 s. [y/n]: |
-~ 0 s: UnregisterBroker (3, False)
-| node 3 is removed. You can delete its data folder.
+= exit 130
+>>> cluster(copies=short)
+$ node remove 3
+~ 0 s: DescribeCluster [3]
+! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
+! walrusmq node remove: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> cluster(removal_effects=[ReportedWarning(what=f"the removal changes {ValueChange('log.retention.ms', '-1', '5').describe()}", advice="set it")])
+$ node remove 3
+~ 0 s: DescribeCluster [3]
+! Warning: the removal changes log.retention.ms from -1 to 5, which can delete or refuse more: set it.
+! walrusmq node remove: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 >>> cluster(copies=short); answers()
 % node remove 3 --yes
 < no
 ~ 0 s: DescribeCluster [3]
-! warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas
+! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ~ 0 s: UnregisterBroker (3, False)
 | node 3 is removed. You can delete its data folder.
 >>> cluster(copies=short); answers("1 left")
-% node remove 3 --json
+% node remove 3 --json --force
 ~ 0 s: DescribeCluster [3]
-! warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas
+! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ~ 0 s: UnregisterBroker (3, False)
 ! 1 left
 ~ 1 s: UnregisterBroker (3, False)
@@ -159,6 +170,68 @@ $ node remove 3
 ~ 0 s: DescribeCluster [3]
 ! walrusmq node remove: UnregisterBroker failed (lost)
 = exit 1
+
+## A removal is refused if fewer nodes are left than a stated min.insync.replicas
+>>> start(3); start(); topic("usual"); topic("payments", min_insync_replicas=4)
+$ node remove 4
+! Warning: 3 nodes can't meet the min.insync.replicas of payments (4): lower it first, or add a node.
+! walrusmq node remove: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED")
+$ node remove 4
+! Warning: min.insync.replicas can't be read (the settings of payments: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)), and may need more nodes: lower it first, or add a node.
+! walrusmq node remove: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> admin.alter_configs("payments", {"min.insync.replicas": "3"})
+$ node set min.insync.replicas 4
+| set min.insync.replicas to 4
+$ node remove 4
+! Warning: 3 nodes can't meet the min.insync.replicas of the nodes (4), usual (4): lower it first, or add a node.
+! walrusmq node remove: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> alter("UnregisterBroker", error_code=0)
+$ node remove 4 --yes
+! Warning: 3 nodes can't meet the min.insync.replicas of the nodes (4), usual (4): lower it first, or add a node.
+| node 4 is removed. You can delete its data folder.
+
+## A setting that deletes stored records needs a yes
+>>> start(log_retention_ms="30d"); topic("old"); topic("own", retention_ms=-1); topic("empty")
+>>> send("old", "a", ago_s=40 * 86_400); send("own", "a", ago_s=40 * 86_400)
+$ node set log.retention.ms forever
+| set log.retention.ms to -1
+$ node set log.retention.ms 50d
+| set log.retention.ms to 4320000000
+$ node set log.retention.ms 35d
+! Warning: old would delete records that are older than 35d, which affects what is stored in old-0.
+! walrusmq node set: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ node set log.retention.hours 1
+! Warning: old would delete records that are older than 1h, which affects what is stored in old-0.
+! walrusmq node set: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ node set log.retention.ms --reset
+! Warning: old would delete records that are older than 30d, which affects what is stored in old-0.
+! walrusmq node set: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ node set log.cleanup.policy compact
+! Warning: old would delete all but the last record of each key, which affects what is stored in old-0.
+! Warning: own would delete all but the last record of each key, which affects what is stored in own-0.
+! walrusmq node set: refused because of the warnings above. To go ahead anyway, add --yes
+= exit 1
+$ node set log.retention.bytes 10
+! Warning: old would delete the oldest records of a partition with more than 10 bytes, which affects what is stored in old-0.
+! Warning: own would delete the oldest records of a partition with more than 10 bytes, which affects what is stored in own-0.
+! walrusmq node set: refused because of the warnings above. To go ahead anyway, add --yes
+= exit 1
+$ node set log.retention.bytes --reset
+| reset log.retention.bytes
+$ node get log.retention.ms
+| SETTING           NODES  VALUE       SOURCE
+| log.retention.ms  all    4320000000  node set, in place of 2592000000
+! note: the cluster has log.retention.ms=4320000000, which was set at run time: it stays, even through restarts, until you run `walrusmq node set log.retention.ms --reset -b 127.0.0.1:19091`
+$ node set log.retention.ms --reset --yes
+! Warning: old would delete records that are older than 30d, which affects what is stored in old-0.
+| reset log.retention.ms
 
 ## A stopped node is recovered without the lost ones
 >>> start(3, slow_request_ms=500); mask(r"(?<=term )\d+|(?<=entry )\d+|(?<=\"term\": )\d+|(?<=\"entry\": )\d+")
@@ -194,9 +267,6 @@ $ node recover --data-dir node-1 --json
 $ node recover --data-dir node-1 --lost 2,x
 ! walrusmq node recover: invalid value for '--lost': '2,x' isn't a list of node ids like 2,3 (see `walrusmq node recover --help`)
 = exit 2
-$ node recover --data-dir node-1 --lost 2,3 --json
-! walrusmq node recover: --json can't ask you to confirm: add --yes (see `walrusmq node recover --help`)
-= exit 2
 $ node recover --data-dir node-1 --lost 2,3 --moved
 ! walrusmq node recover: give either --lost or --moved (see `walrusmq node recover --help`)
 = exit 2
@@ -214,10 +284,9 @@ $ node recover --data-dir node-1 --lost 2,3
 | - 4 partitions will lose records that only the lost nodes had. Consumers skip the gap:
 |   a (2) and 1 more topics.
 |
-| Recover node 1 without 2, 3? [y/N] Can't ask you to confirm, since the input has ended. Add --yes.
-| Nothing was changed.
+! walrusmq node recover: can't ask you to confirm, since the input isn't a terminal: add --yes
 = exit 1
-$ node recover --data-dir node-1 --lost 2,3
+% node recover --data-dir node-1 --lost 2 --lost 3
 < no
 | Node 1 of cluster xxxxxxxxxxxxxxxxxxxxxx. Voters: 1, 2, 3; learners: none.
 | Its metadata goes up to term x, entry xx.
@@ -232,11 +301,11 @@ $ node recover --data-dir node-1 --lost 2,3
 | - 4 partitions will lose records that only the lost nodes had. Consumers skip the gap:
 |   a (2) and 1 more topics.
 |
-| Recover node 1 without 2, 3? [y/N] Nothing was changed.
-= exit 1
+! Recover node 1 without 2, 3? [y/N]: no
+= exit 130
 $ node recover --data-dir node-2 --moved
 | Node 2 will vote as soon as it starts, and its partitions keep their offsets. If it has already run on this folder, a gap from that start stays.
-$ node recover --data-dir node-3 --lost 1,2
+% node recover --data-dir node-3 --lost 1,2
 < Yes
 | Node 3 of cluster xxxxxxxxxxxxxxxxxxxxxx. Voters: 1, 2, 3; learners: none.
 | Its metadata goes up to term x, entry xx.
@@ -251,7 +320,8 @@ $ node recover --data-dir node-3 --lost 1,2
 | - 4 partitions will lose records that only the lost nodes had. Consumers skip the gap:
 |   a (2) and 1 more topics.
 |
-| Recover node 3 without 1, 2? [y/N] Node 3 is now the only voter. Start it with `walrusmq serve`.
+! Recover node 3 without 1, 2? [y/N]: Yes
+| Node 3 is now the only voter. Start it with `walrusmq serve`.
 $ node recover --data-dir node-1 --lost 2,3 --yes --json
 ! Node 1 of cluster xxxxxxxxxxxxxxxxxxxxxx. Voters: 1, 2, 3; learners: none.
 ! Its metadata goes up to term x, entry xx.

@@ -133,7 +133,6 @@ $ node set slow.request.ms 1s
 | set slow.request.ms to 1000
 $ node set log.retention.ms=-1 --json
 | {"log.retention.ms": "-1"}
-! This also decides which records existing topics delete, unless they have their own setting.
 >>> alter("DescribeConfigs", {"name": "data.dir"}, value="data")
 $ node get
 | SETTING                      NODES  VALUE                        SOURCE
@@ -191,25 +190,25 @@ $ node get slow.request.ms
 >>> alter("DescribeCluster", unstated_values=[note])
 % node set slow.request.ms --reset
 < n
-! warning: a reset of slow.request.ms brings back slow.request.ms=7: check it
+! Warning: a reset of slow.request.ms brings back slow.request.ms=7: check it.
 ! Cluster: 127.0.0.1:19091
-! Reset slow.request.ms anyway? Without an answer, it goes ahead in 30 s. [y/n]: (no newline)
+! Reset slow.request.ms anyway? [y/N]: n
 = exit 130
 >>> alter("DescribeCluster", unstated_values=[note])
-% node set slow.request.ms --reset --json
-! warning: a reset of slow.request.ms brings back slow.request.ms=7: check it
+% node set slow.request.ms --reset --json --yes
+! Warning: a reset of slow.request.ms brings back slow.request.ms=7: check it.
 | {"slow.request.ms": null}
 >>> alter("DescribeCluster", unstated_values=[note])
 $ node set slow.request.ms --reset
-! warning: a reset of slow.request.ms brings back slow.request.ms=7: check it
-| reset slow.request.ms
+! Warning: a reset of slow.request.ms brings back slow.request.ms=7: check it.
+! walrusmq node set: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 >>> alter("DescribeCluster", unstated_values=[note])
 % node set slow.request.ms 5
 | set slow.request.ms to 5
 >>> alter("DescribeCluster", unstated_values=[note])
 % node set log.retention.ms --reset
 | reset log.retention.ms
-! This also decides which records existing topics delete, unless they have their own setting.
 >>> alter("DescribeConfigs", {"name": "num.partitions"}, value="https://ada:secret@store")
 $ node get num.partitions
 | SETTING         NODES  VALUE     SOURCE

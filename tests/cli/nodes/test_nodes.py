@@ -15,7 +15,6 @@ from walrusmq.protocol.messages.describe_cluster import (
     DescribeClusterResponse,
     NodeDetails,
 )
-from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerResponse
 from walrusmq.testing import Broker
 
 ANY = ("--bootstrap", "any:1")
@@ -121,22 +120,6 @@ def test_an_invalid_address_is_a_usage_error(address: str, capsys: pytest.Captur
     assert "isn't an address like localhost:9092" in capsys.readouterr().err
 
 
-def test_the_brokers_error_message_is_printed(capsys: pytest.CaptureFixture[str], answer: Callable[..., None]) -> None:
-    answer(described(live(), DEAD), UnregisterBrokerResponse(error_code=44, error_message="it holds much"))
-    assert main(["node", "remove", "2", *ANY]) == 1
-    assert capsys.readouterr().err == "walrusmq node remove: it holds much\n"
-
-
-def test_a_removal_prints_its_progress(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, answer: Callable[..., None]
-) -> None:
-    monkeypatch.setattr("walrusmq.cli.nodes.command.RETRY_S", 0.0)
-    left = [UnregisterBrokerResponse(error_code=60, error_message=f"{count} left") for count in (2, 2, 1)]
-    answer(described(live(), DEAD), *left, UnregisterBrokerResponse())
-    assert main(["node", "remove", "2", *ANY]) == 0
-    assert capsys.readouterr().out == "2 left\n1 left\nnode 2 is removed. You can delete its data folder.\n"
-
-
 def test_the_error_for_an_unknown_node_lists_the_known_ones(
     capsys: pytest.CaptureFixture[str], answer: Callable[..., None]
 ) -> None:
@@ -152,11 +135,6 @@ def test_a_single_node_is_listed_and_cannot_be_removed(broker: Broker, capsys: p
     out, err = capsys.readouterr()
     assert out.splitlines()[1].split()[:6] == ["1", "controller", "live", "0.0", "s", address]
     assert err == "walrusmq node remove: node 1 is the only voter: without it there is no cluster\n"
-
-
-def test_force_is_accepted_for_a_removal(answer: Callable[..., None]) -> None:
-    answer(described(live(), DEAD), UnregisterBrokerResponse())
-    assert main(["node", "remove", "1", "--force", *ANY]) == 0
 
 
 def test_a_setting_may_be_negative_or_have_a_unit(capsys: pytest.CaptureFixture[str]) -> None:

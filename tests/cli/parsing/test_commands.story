@@ -98,12 +98,17 @@ $ version
 $ demo alone
 = exit 7
 
-## Slips get a warning, and errors one line
-$ demo go -k a -k b -H a -H b -q -q --raw --decode
-! walrusmq demo go: --key is given 2 times, and only the last counts
-! walrusmq demo go: --raw is given 2 times, and only the last counts
+## Slips are refused, and errors get one line
+$ demo go -k a -k a -H a -H b -q -q --raw --raw
+$ demo go --raw --decode
+! walrusmq demo go: --raw/--decode is given 2 times, but takes one value (see `walrusmq demo go --help`)
+= exit 2
+$ demo go -k a --key b
+! walrusmq demo go: --key is given 2 times, but takes one value (see `walrusmq demo go --help`)
+= exit 2
 $ demo go -key=1 -Hx
-! walrusmq demo go: -key is read as -k with a value. Did you mean --key?
+! walrusmq demo go: -key would be read as -k with a value. Did you mean --key?
+= exit 2
 $ demo go -k ey
 $ nodes list
 ! walrusmq: there is no command 'nodes list': did you mean nodes?

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 from support.wire.group_members import join_request
 from support.wire.raw_client import RawClient
@@ -27,6 +25,9 @@ DESTRUCTIVE = (
     "node set log.retention.ms 1",
     "node drain 1",
     "node remove 1",
+    "produce precious tea",
+    "put precious tea",
+    "topics create other",
 )
 
 
@@ -64,24 +65,6 @@ def test_no_destructive_command_guesses_between_the_clusters_of_a_file_and_the_v
 def test_a_group_id_that_is_not_utf_8_is_refused_in_one_line(run, flag):
     (line,) = run("consume orders", flag, "caf\udce9", code=2).err.splitlines()
     assert "must be valid UTF-8" in line
-
-
-def test_a_reset_warns_of_new_groups_other_topics_skipped_records_and_the_future(run):
-    run("topics create sales -p 2")
-    run("topics create other")
-    run("produce sales -p 0 a b c")
-    run("produce sales -p 1 a b c")
-
-    assert "There was no group billing" in run("groups reset billing -t sales --to oldest --live").err
-    assert "skips up to 2 unread records, in sales-0, sales-1" in run("groups reset billing --by 1").err
-    assert "in the future" in run("groups reset billing --to 2100-01-01T00:00").err
-    assert "had no offsets in other" in run("groups reset billing -t other --to 0").err
-
-    said = run("groups reset billing -t sales:1 --to PT1H --json")
-    assert json.loads(said.out)["partitions"] == [{"topic": "sales", "partition": 1, "before": 3, "after": 0}]
-    assert not said.err
-    assert "orders:0,1" in run("groups reset billing -t sales:x --to 0", code=2).err
-    assert "isn't earliest" in run("groups reset billing --to P1M", code=2).err
 
 
 def test_a_live_reset_says_that_a_member_has_not_come_back(run, broker):

@@ -31,6 +31,19 @@ $ pod scale-down mq 1 --pods 3
 ! walrusmq pod scale-down: a node advertises mqx-0.svc, which names no pod. Remove the surplus nodes with `walrusmq node remove ID -b 127.0.0.1:19091`, and upgrade with --no-hooks
 = exit 1
 
+## Only a stated min.insync.replicas stops a scale-down, and does so before the first removal
+>>> def pods():
+...     alter("DescribeCluster", details=[NodeDetails(node_id=at + 1, host=f"mq-{at}.svc", state="live") for at in range(3)])
+>>> topic("payments", min_insync_replicas=2); pods()
+$ pod scale-down mq 1 --pods 3
+! walrusmq pod scale-down: 1 node can't meet the min.insync.replicas of payments (2). No pod is removed: keep a higher replicaCount, or first lower that setting, as with `walrusmq topics alter TOPIC --config min.insync.replicas=1 -b 127.0.0.1:19091`
+= exit 1
+>>> pods(); alter("UnregisterBroker", error_code=0)
+>>> edit("DescribeCluster", lambda response: put(response.copies.topics_needing_all, names=["t"], total=1))
+$ pod scale-down mq 2 --pods 3
+! Warning: with 2 nodes left, 1 topic will have fewer replicas than asked for (t). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
+| node 3 (mq-2.svc) is removed
+
 ## Topics are created or updated once all nodes have joined
 >>> lose("ApiVersions", "refused", times=1); edit("DescribeCluster", lambda response: response.details.append(NodeDetails(node_id=2, host="h" * (time.step_s > 1))))
 $ pod provision '[{"name": "a"}, {"name": "b", "partitions": 2, "replicationFactor": 1, "config": {"retention.ms": "1h", "preallocate": false}}]' --pods 2

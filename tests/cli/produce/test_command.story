@@ -25,8 +25,9 @@ $ produce new dump --json
 ! dump is a dump, so the records in it are sent. --input says so explicitly.
 | {"topic": "new", "records": 1}
 $ produce new dump --json -K u
-! warning: the name dump is sent, not the file. --input sends its records, --file all of it.
-| {"topic": "new", "records": 1}
+! Warning: the name dump is sent, not the file. --input sends its records, --file all of it.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 % produce new
 < typed
 ! Each line becomes a record. Press Ctrl-D to finish.
@@ -41,14 +42,13 @@ $ consume new --format '{key} {value} {headers}'
 | k v:w |
 | 1 {"id": "1", "name": "ada"} |
 | k v |
-| d mp |
 |  typed |
 $ produce new a -p 1
 ! walrusmq produce: there is no partition 1: new has 1 partition, numbered from 0. Nothing was sent.
 = exit 1
-$ produce new - --fail-on-warning
-! warning: - is sent as a value. To read standard input, leave it out.
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning
+$ produce new -
+! Warning: - is sent as a value. To read standard input, leave it out.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
 = exit 1
 $ produce 'bad name' a
 ! walrusmq produce: topic bad name: INVALID_TOPIC_EXCEPTION (a name has 1 to 249 ASCII letters, digits, dots, underscores or hyphens, and is not "." or ".."). Nothing was sent.
@@ -70,7 +70,7 @@ $ produce never a
 $ produce t --file photo
 | sent 1 record to t
 $ produce t --file rows.csv
-! warning: rows.csv is sent as one record. --input sends the records in it.
+! Warning: rows.csv is sent as one record. --input sends the records in it.
 ! walrusmq produce: --file sends one record, and the file has more than 0 MiB
 = exit 1
 
@@ -79,10 +79,19 @@ $ produce t --file rows.csv
 >>> def placed(name):
 ...     return admin.find_offsets(name)
 $ produce new --json -i three -k k -H h=1
+! Warning: --key has no effect on the records that have a key of their own.
+! Warning: --header has no effect on the records that have headers of their own.
+! Warning: the records keep their partitions, but among the 3 of new, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+! walrusmq produce: refused because of the warnings above. To go ahead anyway, add --yes. Nothing was sent.
+= exit 1
+$ topics list -q
+| t
+| two
+$ produce new --json -i three -k k -H h=1 --yes
+! Warning: --key has no effect on the records that have a key of their own.
+! Warning: --header has no effect on the records that have headers of their own.
+! Warning: the records keep their partitions, but among the 3 of new, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
 ! created topic new with 3 partitions
-! --key had no effect on the records that have a key of their own.
-! --header had no effect on the records that have headers of their own.
-! Warning: the records kept their partitions, but among the 3 of new, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
 | {"topic": "new", "records": 3}
 $ consume new -p 1 --format '{key} {headers}'
 | k own=1
@@ -92,14 +101,14 @@ $ produce two --json -i three
 ! two has 2 partitions, but the dump has at least 3, so all records are placed by key. For an exact copy, use a new topic, or one with as many partitions.
 | {"topic": "two", "records": 3}
 $ produce two --json -i three -p 1 --repartition
-! --repartition has no effect beside --partition.
-| {"topic": "two", "records": 3}
->>> placed("two"); limit("produce.command.MAX_NEW_PARTITIONS", 3)
-| {TopicPartition(topic='two', partition=0): 2, TopicPartition(topic='two', partition=1): 4}
+! walrusmq produce: give either --repartition or --partition (see `walrusmq produce --help`)
+= exit 2
+>>> placed("two"); limit("produce.target.MAX_NEW_PARTITIONS", 3)
+| {TopicPartition(topic='two', partition=0): 2, TopicPartition(topic='two', partition=1): 1}
 $ produce exact --json -i three
 ! created topic exact with 3 partitions
 | {"topic": "exact", "records": 3}
->>> limit("produce.command.MAX_NEW_PARTITIONS", 2)
+>>> limit("produce.target.MAX_NEW_PARTITIONS", 2)
 $ produce narrow --json -i three
 ! created topic narrow with 1 partition
 ! narrow has 1 partition, but the dump has at least 3, so all records are placed by key. For an exact copy, use a new topic, or one with as many partitions.
@@ -113,26 +122,27 @@ $ produce growing --json
 ! created topic growing with 1 partition
 ! growing now has 2 partitions
 ! growing has 2 partitions, but the dump has at least 3, so the records of the others are placed by key. For an exact copy, use a new topic, or one with as many partitions.
-| {"topic": "growing", "records": 5}
-= after 3 s
+! Warning: the records keep their partitions, but among the 2 of growing, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+! walrusmq produce: the warning above showed only at the end of the input. Sent 5 records to growing.
+= exit 1 after 3 s
 >>> placed("growing"); file("misplaced", dump(*[(0, key) for key in "abcdefgh"]))
 | {TopicPartition(topic='growing', partition=0): 4, TopicPartition(topic='growing', partition=1): 1}
-$ produce two --json -i misplaced
-! Warning: the records kept their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+$ produce two --json -i misplaced --yes
+! Warning: the records keep their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
 | {"topic": "two", "records": 8}
-$ produce two --json -i misplaced --fail-on-warning
-! Warning: the records would keep their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning. Nothing was sent.
+$ produce two --json -i misplaced
+! Warning: the records keep their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
 = exit 1
-$ produce two --json -i misplaced --fail-on-warning -p 0
+$ produce two --json -i misplaced -p 0
 | {"topic": "two", "records": 8}
 >>> file("keyless", dump((0, None), (1, None))); limit("produce.record_formats.RECORDS_PER_STEP", 1); limit("produce.record_steps.RECORDS_PER_STEP", 1)
-$ produce two --json -i keyless -k k --fail-on-warning
-! Warning: the records would keep their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning. Nothing was sent.
+$ produce two --json -i keyless -k k
+! Warning: the records keep their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
 = exit 1
 >>> placed("two")
-| {TopicPartition(topic='two', partition=0): 18, TopicPartition(topic='two', partition=1): 4}
+| {TopicPartition(topic='two', partition=0): 18, TopicPartition(topic='two', partition=1): 1}
 
 ## A file is compared with the topic's settings before anything is sent
 >>> topic("small", max_message_bytes=700, retention_ms=100_000); topic("prices", cleanup_policy="compact")
@@ -156,8 +166,8 @@ $ produce small --json -i headers --compression none
 $ produce prices --json -i pairs
 ! walrusmq produce: line 2 has no key, but prices is compacted, so each record needs one. Nothing was sent.
 = exit 1
-$ produce prices --json -i pairs -k k
-! --key had no effect on the records that have a key of their own.
+$ produce prices --json -i pairs -k k --yes
+! Warning: --key has no effect on the records that have a key of their own.
 | {"topic": "prices", "records": 3}
 >>> refuse("DescribeConfigs", "UNKNOWN_TOPIC_OR_PARTITION", times=9); watch("DescribeConfigs", after=8)
 $ produce prices -i fits
@@ -181,14 +191,28 @@ $ produce small --json -i old
 | {"topic": "small", "records": 2}
 >>> aged(90.001, 95)
 $ produce small --json -i old
-! Warning: a record is 1m30s old. The retention of small is 1m40s, so it will soon delete such records. To keep them, run `walrusmq topics alter small --config retention.ms=-1 -b 127.0.0.1:19091` at once. --content-only sends records with new timestamps.
+| {"topic": "small", "records": 2}
+# Older nodes and Kafka count a record's age from its timestamp.
+>>> alter("DescribeCluster", version="0.13.0")
+$ produce small --json -i old
+! Warning: a record is 1m35s old. The retention of small is 1m40s, so it will soon delete such records. To keep them, first run `walrusmq topics alter small --config retention.ms=-1 -b 127.0.0.1:19091`. --content-only sends records with new timestamps.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
+= exit 1
+>>> alter("DescribeCluster", feature_level=9)
+$ produce small --json -i old
+! Warning: a record is 1m35s old. The retention of small is 1m40s, so it will soon delete such records. To keep them, first run `walrusmq topics alter small --config retention.ms=-1 -b 127.0.0.1:19091`. --content-only sends records with new timestamps.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
+= exit 1
+>>> alter("DescribeCluster", details=[])
+$ produce small --json -i old --yes
+! Warning: a record is 1m35s old. The retention of small is 1m40s, so it will soon delete such records. To keep them, first run `walrusmq topics alter small --config retention.ms=-1 -b 127.0.0.1:19091`. --content-only sends records with new timestamps.
 | {"topic": "small", "records": 2}
 $ produce stamped --json -i old
 | {"topic": "stamped", "records": 2}
->>> aged(0, 7 * 86_400); refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED"); limit("produce.record_steps.RECORDS_PER_STEP", 1); limit("produce.record_formats.RECORDS_PER_STEP", 1)
-$ produce t --json -i old --fail-on-warning
-! Warning: a record is 7d old. The retention of t can't be read, and it may soon delete such records. To keep them, run `walrusmq topics alter t --config retention.ms=-1 -b 127.0.0.1:19091` at once. --content-only sends records with new timestamps.
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning. Nothing was sent.
+>>> aged(0, 7 * 86_400); alter("DescribeCluster", details=[]); refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED"); limit("produce.record_steps.RECORDS_PER_STEP", 1); limit("produce.record_formats.RECORDS_PER_STEP", 1)
+$ produce t --json -i old
+! Warning: a record is 7d old. The retention of t can't be read, and it may soon delete such records. To keep them, first run `walrusmq topics alter t --config retention.ms=-1 -b 127.0.0.1:19091`. --content-only sends records with new timestamps.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
 = exit 1
 $ produce t --json -i old --content-only
 | {"topic": "t", "records": 2}
@@ -201,7 +225,7 @@ $ produce t --json -i old --content-only
 ~ bar: checking: 1 records (19 of 19)
 ~ no bar
 ! Cluster: 127.0.0.1:19091
-! Send the records anyway? Without an answer, it goes ahead in 30 s. [y/n]: (no newline)
+! Send the records anyway? [y/N]: n
 = exit 130
 % produce t -i rows.csv --columns name,city
 < y
@@ -209,11 +233,17 @@ $ produce t --json -i old --content-only
 ~ bar: checking: 1 records (19 of 19)
 ~ no bar
 ! Cluster: 127.0.0.1:19091
-! Send the records anyway? Without an answer, it goes ahead in 30 s. [y/n]: (no newline)
+! Send the records anyway? [y/N]: y
 ~ bar: sending: 1 record (19 of 19)
 ~ no bar
 | sent 1 record to t
-% produce t -i rows.csv --columns name,city --json
+$ produce t -i rows.csv --columns name,city
+! Warning: --columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
+~ bar: checking: 1 records (19 of 19)
+~ no bar
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
+= exit 1
+$ produce t -i rows.csv --columns name,city --yes --json
 ! Warning: --columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 ~ bar: checking: 1 records (19 of 19)
 ~ bar: sending: 1 record (19 of 19)
@@ -223,29 +253,29 @@ $ produce t --json -i old --content-only
 ! Warning: --columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 ~ bar: checking: 1 records (19 of 19)
 ~ no bar
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning. Nothing was sent.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
 = exit 1
-$ produce t -i rows.csv --columns name,city --fail-on-warning -n --json
+$ produce t -i rows.csv --columns name,city -n --json
 ! Warning: --columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 ~ bar: checking: 1 records (19 of 19)
 ~ no bar
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "{\"name\": \"bob\", \"city\": \"rome\"}"}], "warnings": ["--columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out."]}
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
 = exit 1
-$ produce t -i rows.csv --columns name,city --fail-on-warning -n
+$ produce t -i rows.csv --columns name,city -n
 ! Warning: --columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 | line 2: value {"name": "bob", "city": "rome"}
 ~ bar: checking: 1 records (19 of 19)
 ~ no bar
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
 = exit 1
 >>> writer("ada,paris\n", 3, "bob,rome\n")
 $ produce t --format csv --columns name,city --fail-on-warning
-! With --fail-on-warning, nothing is sent until the input has ended.
+! Nothing is sent until the input has ended.
 ! Warning: --columns assumes that line 1 ('ada', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 ~ bar: checking: 1 records (19 of 19)
 ~ no bar
-! walrusmq produce: --fail-on-warning refuses the input, because of 1 warning. Nothing was sent.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
 = exit 1 after 3 s
 >>> writer("a:b\n", 0.1, "c:d\n"); limit("produce.record_input.MAX_COPIED_BYTES", 8)
 $ produce t -K : --fail-on-warning
@@ -257,8 +287,73 @@ $ produce t -K : --fail-on-warning
 | sent 2 records to t
 >>> writer("a:b\nc:d\ne")
 $ produce t -K : --fail-on-warning
-! walrusmq produce: --fail-on-warning checks at most 0 MiB of a pipe: save it, and use --input. Nothing was sent.
+! walrusmq produce: at most 0 MiB of a pipe can be held: save it, and use --input. Nothing was sent.
 = exit 1
+
+## A late warning ends a pipe before its record, and a new topic's partitions are known only at the end
+>>> topic("two", 2); writer(dump((0, None)), 3, dump(*[(0, key) for key in "abcdefgh"]))
+$ produce two --json
+! Warning: the records keep their partitions, but among the 2 of two, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Sent 2 records to two. Not sent: everything after line 2.
+= exit 1 after 3 s
+>>> writer(dump((0, None)), 3, dump(*[(1, key) for key in "abcdefgh"]))
+$ produce new --json
+! created topic new with 1 partition
+! new now has 2 partitions
+! Warning: the records keep their partitions, but among the 2 of new, producers put some of their keys elsewhere. To keep each key in one partition, load them into an empty topic with --repartition, or into one with as many partitions as their source.
+! walrusmq produce: the warning above showed only at the end of the input. Sent 9 records to new.
+= exit 1 after 3 s
+
+## Several files are all checked, and then sent in their order
+>>> import gzip; file("a.txt", "a\n"); file("b.csv", "id\n1\n"); file("c.gz", gzip.compress(b"c\n") + gzip.compress(b"d\n"))
+>>> file("bad.jsonl", "1\n{\n"); file("spread", "{\n}\n")
+$ produce new -i a.txt -i bad.jsonl
+! walrusmq produce: bad.jsonl: line 2 begins a value that is cut off. Nothing was sent.
+= exit 1
+$ produce new -i a.txt -i spread
+! Warning: spread: line 1 looks like JSON, but each line becomes a record: add --format json to send each value, or --format lines.
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes. Nothing was sent.
+= exit 1
+$ produce new -i a.txt -i b.csv -n
+| line 1 of a.txt: value a
+| line 2 of b.csv: value {"id": "1"}
+| would send 2 records to new
+$ produce new -i a.txt -i b.csv -i c.gz
+! created topic new with 1 partition
+| sent 4 records to new
+$ produce new --file a.txt --file spread
+| sent 2 records to new
+$ consume new
+| a
+| {"id": "1"}
+| c
+| d
+| a
+|
+| {
+| }
+|
+>>> refuse("Produce", "INVALID_RECORD", after=1)
+$ produce new -i a.txt -i c.gz -i b.csv
+! walrusmq produce: 1 record for new-0: INVALID_RECORD. Sent 1 record to new. Not sent: lines 1 to 2 of c.gz, and everything after line 2 of c.gz, and b.csv.
+= exit 1
+
+## gzip is checked to its end, also in a pipe
+>>> import gzip; packed = gzip.compress(b"a\nb\n"); file("cut", packed[:-3]); file("more", packed + b"more")
+$ produce t -i cut
+! walrusmq produce: the gzip data is damaged or cut off (Compressed file ended before the end-of-stream marker was reached). Nothing was sent.
+= exit 1
+$ produce t -i more
+! walrusmq produce: the gzip data is damaged or cut off (Not a gzipped file (b'mo')). Nothing was sent.
+= exit 1
+>>> writer(packed[:1], 1, packed[1:12], 2, packed[12:])
+$ produce t
+! Nothing is sent until the input has ended.
+| sent 2 records to t
+= after 3 s
+$ consume t
+| a
+| b
 
 ## A pipe is checked while it flows, and sent when it pauses
 >>> def watch_sends():

@@ -10,6 +10,7 @@ from support.seeds import seeds
 
 from walrusmq.cli.produce.csv_cells import CellReader
 from walrusmq.cli.produce.csv_options import _date_formats
+from walrusmq.cli.produce.notices import WarningText
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.schemas.json_schema.schema import JsonSchema
@@ -20,11 +21,15 @@ DUMP = Syntax("t", as_json=True)
 TOKYO = timezone(timedelta(hours=9))
 
 
+def noting(notes):
+    return lambda text: notes.append(f"Warning: {text}." if isinstance(text, WarningText) else text)
+
+
 def load(text, syntax=CSV, size=1000, **options):
     """The records, and all notes as one text."""
     notes = []
     data = text if isinstance(text, bytes) else text.encode()
-    reader = RecordReader(syntax._replace(**options), notes.append)
+    reader = RecordReader(syntax._replace(**options), noting(notes))
     chunks = [data[at : at + size] for at in range(0, len(data), size)]
     return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)], " ".join(notes)
 
@@ -74,7 +79,11 @@ def test_with_any_options_each_row_is_sent_whole_under_its_names_or_the_user_is_
         ("a,b\n1,2\n", {"delimiter": ";"}, "add --header-line 1", {"header_line": 1}, 1),
         ('a,b\n1,"x\ny\nz"\n2,w\n', {"skipped_lines": lines(3)}, "all of them", {"skipped_lines": lines(2, 4)}, 1),
         ('a,b\n"x\ny",1\n2,w\n', {"skipped_lines": lines(2)}, "skip 2-3", {"skipped_lines": lines(2, 3)}, 1),
-        ("a,é\n1,2\n", {"encoding": "cp1252"}, "valid UTF-8", {"encoding": None}, 1),
+        ("id name\n1 Ann\n", {}, "add --delimiter ' '", {"delimiter": " "}, 1),
+        ("street name\n1 Main\n", {}, "otherwise --delimiter ,", {"delimiter": ","}, 1),
+        ("a,PIN\n1,2\n", {"is_ragged": True, "skipped_columns": ("pim",)}, "'pim'", {"skipped_columns": ("PIN",)}, 1),
+        ('[\n{"a": 1},\n{"a": 2}\n]\n', {"format": "lines"}, "--format json", {"format": "json"}, 2),
+        ('{"a": 1},\n{"a": 2}\n', {"format": "lines"}, "or --format lines", {"is_chosen": True}, 2),
         ('{"a": 1}\n', {"format": "lines", "separator": b":"}, "add --format lines", {"is_chosen": True}, 1),
     ],
 )
@@ -130,7 +139,6 @@ def test_a_line_with_a_stray_quote_can_be_skipped_and_half_a_row_gets_a_warning(
         ("First Name,Town\nAnn,Paris\n", {"columns": ("name", "city")}, "line 1 ('First Name', ...) is the header"),
         ("land,2022,2023\nPeru,5,7\n", {"columns": ("a", "b", "c")}, "line 1 ('land', ...) is the header"),
         ("id,name,login\n1,Ann,al\n", {"columns": ("id", "full_name", "name")}, "line 1 has it as column 2"),
-        ("a,b\n1,ę\n", {"encoding": "gbk"}, "also valid UTF-8"),
         ("Ann,7\nBo,1\n", {"columns": ("a", "b"), "header_line": 1}, "Line 1 ('Ann', ...) is the header"),
         ("a,b\nAnn,x\nBo,y\n", {"skipped_lines": lines(1)}, "Line 2 is the header ('Ann'"),
         ("a,b\nAnn,x\nBo,y\n", {"header_line": 2}, "line 1 is as wide"),
@@ -196,7 +204,7 @@ def test_a_json_schemas_date_that_the_options_cant_read_stays_text():
     stamp = {"type": "string", "format": "date-time"}
     schema = JsonSchema.parse(json.dumps({"properties": dict.fromkeys("ab", stamp), "required": ["a"]}), {})
     notes = []
-    cells = CellReader(schema.field_forms(), decimal=None, date_formats=(), zone=UTC, note=notes.append)
+    cells = CellReader(schema.field_forms(), decimal=None, date_formats=(), zone=UTC, note=noting(notes))
 
     assert (cells.read({"a": "", "b": ""}), notes) == ({"a": ""}, [])
     assert [cells.read({"a": text})["a"] for text in ("soon", "never")] == ["soon", "never"]
@@ -227,11 +235,12 @@ def test_a_pattern_may_have_its_zone_first(pattern, cell):
 
 
 def test_a_pattern_drops_no_date_in_silence():
-    times = cells_of(FieldKind.TIME, "excel")
+    notes = []
+    times = cells_of(FieldKind.TIME, "excel", note=noting(notes))
     times.read({"a": "0.25"})
-    assert not list(times.closing_notes())
+    assert not notes
     times.read({"a": "44013.25"})
-    assert "lose their date" in next(times.closing_notes())
+    assert notes[0].startswith("Warning: cells such as '44013.25' lose their date")
 
 
 @pytest.mark.parametrize(
@@ -239,7 +248,7 @@ def test_a_pattern_drops_no_date_in_silence():
     [
         (FieldKind.TIME, "%H:%M %p", "13:30 PM", "13:30:00", "as %I"),
         (FieldKind.TIME, "%I:%M", "09:30", "09:30:00", "as %H"),
-        (FieldKind.TIME, "%d %H:%M", "05 13:30", "13:30:00", "is %m"),
+        (FieldKind.TIME, "%d %H:%M", "01 13:30", "13:30:00", "is %m"),
         (FieldKind.DATE, "%B", "March", "1900-03-01", "add the year"),
         (FieldKind.TIMESTAMP, "%Y-%m-%d UTC", "2024-03-04 UTC", "2024-03-04T00:00:00+09:00", "--time-zone UTC"),
         (FieldKind.TIMESTAMP, "%Y-%m-%d GMT +9", "2024-03-04 GMT +9", "2024-03-04T00:00:00+09:00", None),
@@ -247,7 +256,7 @@ def test_a_pattern_drops_no_date_in_silence():
 )
 def test_a_pattern_that_may_move_the_time_gets_one_warning(kind, pattern, cell, read, remedy):
     notes = []
-    cells = cells_of(kind, pattern, zone=TOKYO, note=notes.append)
+    cells = cells_of(kind, pattern, zone=TOKYO, note=noting(notes))
     assert cells.read({"a": cell}) == cells.read({"a": cell}) == {"a": read}
     assert [note.startswith("Warning: ") and remedy in note for note in notes] == [True] * bool(remedy)
 

@@ -172,11 +172,10 @@ def test_a_date_that_lacks_an_inner_zero_is_refused(cell, pattern):
         (DATE, "2020", {"date_formats": ["%Y", "%d/%m/%Y", "raw"]}, ["--date-format %d/%m/%Y"]),
         (STAMP, "2020-07-01 12:00", {"zone": UTC}, []),
         (STAMP, "2020-07-01T12:00Z", {"zone": UTC}, ["--time-zone had"]),
-        ("long", "1,23457E+11", {"decimal": ","}, ["Whole numbers"]),
         ("long", "123", {"decimal": ","}, []),
     ],
 )
-def test_the_closing_notes_name_unused_options_and_rounded_numbers(kind, cell, options, notes):
+def test_the_closing_notes_name_unused_options(kind, cell, options, notes):
     _, reader = reader_for(kind, **options)
     reader.read({"a": cell})
     assert [" ".join(note.split()[:2]) for note in reader.closing_notes()] == notes

@@ -3,7 +3,7 @@
 >>> from walrusmq.cli.produce.csv_cells import CellReader, FieldForm, FieldKind
 >>> def read(kinds, cells, *formats, zone=None, is_nullable=False, text_kinds=None, form={}, **options):
 ...     field = FieldForm(sum_of(kinds), is_nullable=is_nullable, **form)._replace(**{"text_kinds": sum_of(text_kinds)} if text_kinds else {})
-...     reader = CellReader({"c": field}, date_formats=formats, zone=zone and ZoneInfo(zone), note=print, **{"decimal": None} | options)
+...     reader = CellReader({"c": field}, date_formats=formats, zone=zone and ZoneInfo(zone), note=lambda text: print(f"Warning: {text}."), **{"decimal": None} | options)
 ...     for cell in cells.split("|"):
 ...         try:
 ...             print(f"{cell}: {reader.read({'c': cell}).get('c', 'the default')!r}")
@@ -37,9 +37,9 @@
 | '1,5' isn't a number
 | 1,000: 1
 | '1,5' isn't a whole number
+| Warning: whole numbers such as 1.23457E+11 look rounded by a spreadsheet: export the column as text, or with all its digits.
 | 1,23457E+11: 123457000000
 | '1.000' isn't a number: add --thousands '.' for 1000
-| Whole numbers such as 1.23457E+11 look rounded by a spreadsheet, and are sent as they are.
 >>> read("INTEGER", "1.000|1,5|1'000", thousands="."); read("INTEGER", "1,000|1.000|1,5|1.234,5", thousands=",")
 | 1.000: 1000
 | '1,5' isn't a whole number
@@ -165,10 +165,10 @@
 | --date-format %y%m%d had no effect: no cell of a date or time has that form.
 >>> read("TIME", "130|2030-01-31 09:30|0930+0100|1.5", "%H%M", "%Y-%m-%d %H:%M", "%H%M%z", "%S.%f"); read("TIME", "02/13 09:30", "%d/%m %H:%M")
 | 130: '01:30:00'
+| Warning: cells such as '2030-01-31 09:30' lose their date, since their field takes a time of day.
 | 2030-01-31 09:30: '09:30:00'
 | 0930+0100: '09:30:00'
 | 1.5: '00:00:01.500000'
-| Cells such as '2030-01-31 09:30' lose their date, since their field takes a time of day.
 | '02/13 09:30' isn't a date or time like 2030-01-31 09:30: it doesn't fit '%d/%m %H:%M' either, so correct --date-format, or add another
 | --date-format %d/%m %H:%M had no effect: no cell of a date or time has that form.
 >>> read("TIME", "01:30 AM|01:30 PM", "%H:%M %p"); read("TIME", "12:30 PM|01:30 PM", "%H:%M PM"); read("TIME", "12:30", "%I:%M"); read("TIME", "01:30 PM", "%I:%M %p")

@@ -1,4 +1,4 @@
-"""On any input, a dry run predicts the real run, and ``--fail-on-warning`` refuses just what gets a warning."""
+"""On any input, a dry run predicts the real run, and just what gets a warning needs ``--yes``."""
 
 import json
 import os
@@ -97,9 +97,9 @@ def test_a_dry_run_predicts_the_real_run(broker, produce, seed):
         topic = f"load-{seed}-{number}"
         case = (invocation.words, invocation.way, (invocation.data or b"")[:300])
 
-        dry = produce(topic, invocation, "--dry-run")
+        dry = produce(topic, invocation, "--dry-run", "--yes")
         assert not broker.records(topic), case
-        real = produce(topic, invocation)
+        real = produce(topic, invocation, "--yes")
         assert dry.code == real.code, (case, dry.errors, real.errors)
         if real.code:
             continue
@@ -115,9 +115,10 @@ def test_a_dry_run_predicts_the_real_run(broker, produce, seed):
             check_json(json.loads(produce(topic, invocation, "--dry-run", "--json").output), stored, real, case)
 
         for more in (["--dry-run"], []):
-            strict = produce(f"{topic}-strict", invocation, "--fail-on-warning", *more)
+            strict = produce(f"{topic}-strict", invocation, *more)
             assert (strict.code, strict.warnings) == (bool(real.warnings), real.warnings), (case, strict.errors)
 
+        assert not real.warnings or f"{topic}-strict" not in broker.summary(), case
         strictly_stored = broker.records(f"{topic}-strict")
         assert [*map(content_of, strictly_stored)] == ([] if real.warnings else [*map(content_of, stored)]), case
 

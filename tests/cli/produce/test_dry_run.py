@@ -35,18 +35,19 @@ def test_the_first_records_are_shown_and_all_are_counted(dry_run):
     assert lines[-1] == "would send 600 records to t"
 
 
-def test_an_error_in_the_last_line_fails_the_run_and_a_warning_doesnt(dry_run):
+def test_an_error_in_the_last_line_fails_the_run_and_so_does_a_warning(dry_run):
     code, lines, notes = dry_run(table="a,b\n" + "1,2\n" * 600 + "1,2,3\n")
     assert code == 1
     assert "line 602 has 3 cells" in notes
     assert "would send" not in lines[-1]
 
-    code, lines, notes = dry_run("--columns", "a,b", table="Ann,gold\nBo,tin\n")
+    assert dry_run("--columns", "a,b", table="Ann,gold\nBo,tin\n")[0] == 1
+    code, lines, notes = dry_run("--columns", "a,b", "--yes", table="Ann,gold\nBo,tin\n")
     assert (code, lines[-1]) == (0, "would send 1 record to t")
     assert "--header-line 0" in notes
 
 
-@pytest.mark.parametrize(("options", "status"), [([], 0), (["--fail-on-warning"], 1)])
+@pytest.mark.parametrize(("options", "status"), [(["--yes"], 0), ([], 1)])
 def test_the_json_lists_the_warnings_and_no_other_notices(dry_run, options, status):
     code, (line,), notes = dry_run("--columns", "a,b", "--json", *options, table="Ann,gold\n,\nBo,tin\n")
 

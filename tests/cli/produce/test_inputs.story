@@ -169,13 +169,16 @@ $ produce t -n -K :
 ## A file that is named as a value is pointed out
 >>> line = '{"topic":"t","partition":0,"offset":0,"timestamp":1,"value":"v"}\n'; file("dump", line); file("bare", '{"value":"v"}'); file("f.csv", "a"); file("f.json", "1"); file("F.JSONL.gz", "1")
 $ produce t -n a dump
-! warning: the name dump is sent, not the file. --input sends its records, --file all of it.
+! Warning: the name dump is sent, not the file. --input sends its records, --file all of it.
 | record 1: value a
 | record 2: value dump
-| would send 2 records to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n dump dump --json
-! warning: the name dump is sent, not the file. --input sends its records, --file all of it.
+! Warning: the name dump is sent, not the file. --input sends its records, --file all of it.
 | {"topic": "t", "records": 2, "dry_run": true, "first_records": [{"key": null, "value": "dump"}, {"key": null, "value": "dump"}], "warnings": ["the name dump is sent, not the file. --input sends its records, --file all of it."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --file dump --json
 ! dump is a dump, so the records in it are sent. --input says so explicitly.
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "v"}], "warnings": []}
@@ -183,21 +186,27 @@ $ produce t -n --file dump
 | record 1: value {"topic":"t","partition":0,"offset":0,"timestamp":1,"value":"v"}\n
 | would send 1 record to t
 $ produce t -n --file bare --json
-! warning: bare is sent as one record. --input sends the records in it.
+! Warning: bare is sent as one record. --input sends the records in it.
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "{\"value\":\"v\"}"}], "warnings": ["bare is sent as one record. --input sends the records in it."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n bare --json
-! warning: the name bare is sent, not the file. --input sends its records, --file all of it.
+! Warning: the name bare is sent, not the file. --input sends its records, --file all of it.
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "bare"}], "warnings": ["the name bare is sent, not the file. --input sends its records, --file all of it."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --file f.csv
-! warning: f.csv is sent as one record. --input sends the records in it.
+! Warning: f.csv is sent as one record. --input sends the records in it.
 | record 1: value a
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --file f.json --json
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "1"}], "warnings": []}
 $ produce t -n --file F.JSONL.gz
-! warning: F.JSONL.gz is sent as one record. --input sends the records in it.
+! Warning: F.JSONL.gz is sent as one record. --input sends the records in it.
 | record 1: value 1
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n -i F.JSONL.gz
 | item 1: value 1
 | would send 1 record to t
@@ -232,10 +241,11 @@ $ produce t -n
 <  {
 < }
 | line 1: value (empty)
-! The input looks like JSON, but each line becomes a record. --format json sends each value.
+! Warning: line 2 looks like JSON, but each line becomes a record: add --format json to send each value, or --format lines.
 | line 2: value  {
 | line 3: value }
-| would send 3 records to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n
 < [{}]
 ! The input looks like JSON, but each line becomes a record. --format json sends each value.
@@ -259,7 +269,8 @@ $ produce t -n -K :
 < {"a":1}
 ! Warning: line 1 has ':' inside JSON, which --key-separator cuts: use another separator, or --format jsonl with --key-field. If it is meant so, add --format lines.
 | line 1: key {"a", value 1}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n -K :
 < {}:1
 | line 1: key {}, value 1
@@ -276,7 +287,7 @@ $ produce t -n -K :
 < {a:1
 | line 1: key {a, value 1
 | would send 1 record to t
->>> file("cr", "a\rb\tc"); file("binary", "a\rb\0"); file("second", "a\nb\rc"); file("valid", "é"); file("long", "é".encode() * 16 + b"\xe9"); file("short", "é".encode() * 15 + b"\xe9"); file("marked", "\ufeffé")
+>>> file("cr", "a\rb\tc"); file("binary", "a\rb\0"); file("second", "a\nb\rc"); file("valid", "é"); file("wide", "a\nb\n".encode("utf-16-le")); file("log", "[INFO] sizes: a,\n[1] {\n"); file("marked", "\ufeffé")
 $ produce t -n -i cr
 ! walrusmq produce: the lines end in CR alone: for a table add --format csv, or send one record with --file
 = exit 1
@@ -288,19 +299,26 @@ $ produce t -n -i second
 | line 2: value b\rc
 | would send 2 records to t
 $ produce t -n -i valid --encoding cp1252
-! Warning: the text is also valid UTF-8. If it is that, leave out --encoding cp1252.
 | line 1: value Ã©
 | would send 1 record to t
 $ produce t -n -i valid --encoding utf-8-sig
 | line 1: value é
 | would send 1 record to t
-$ produce t -n -i long --encoding cp1252
-! Warning: the text is also valid UTF-8. If it is that, leave out --encoding cp1252.
-| line 1: value Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©é
-| would send 1 record to t
-$ produce t -n -i short --encoding cp1252
-| line 1: value Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©Ã©é
-| would send 1 record to t
+$ produce t -n -i wide
+! Warning: the input looks like utf-16-le, but is sent as bytes: add --encoding utf-16-le.
+| line 1: value a\x00
+| line 2: value \x00b\x00
+| line 3: value \x00
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ produce t -n -i wide --encoding utf-16-le
+| line 1: value a
+| line 2: value b
+| would send 2 records to t
+$ produce t -n -i log
+| line 1: value [INFO] sizes: a,
+| line 2: value [1] {
+| would send 2 records to t
 $ produce t -n -i marked --encoding cp1252
 | line 1: value é
 | would send 1 record to t
@@ -412,7 +430,7 @@ $ produce t -n --format json
 = exit 1
 $ produce t -n --format json
 < "\xff"
-! walrusmq produce: line 1 isn't UTF-8: name its encoding, as in --encoding cp1252
+! walrusmq produce: line 1 isn't UTF-8: name the input's encoding, as in --encoding cp1252
 = exit 1
 $ produce t -n --format json --key-field id
 < {"id": "a"}
@@ -460,8 +478,8 @@ $ produce t -n --format json
 ! walrusmq produce: line 2 begins a value of more than 6 items and fields
 = exit 1
 $ produce t -n --format json
-< "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
-| item 1: value "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+< "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+| item 1: value "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
 | would send 1 record to t
 
 ## Dumps of several tools are read, and other JSON is refused
@@ -490,7 +508,7 @@ $ produce t -n --json
 = exit 1
 $ produce t -n --json
 < {"value":"\xff"}
-! walrusmq produce: line 1 isn't UTF-8: save the file as UTF-8
+! walrusmq produce: line 1 isn't UTF-8: name the input's encoding, as in --encoding cp1252
 = exit 1
 $ produce t -n --json
 < {"value":"a","headers":["h"]}
@@ -584,6 +602,8 @@ $ produce t -n --json
 < {"topic":"t","partition":0,"offset":0,"ts":1,"key":null,"payload":"\xef\xbf\xbd"}
 ! Warning: line 1 has U+FFFD, which tools write in place of binary data. It is sent as it is: `walrusmq consume TOPIC --json -b 127.0.0.1:19091` keeps all bytes.
 | {"topic": "t", "records": 2, "dry_run": true, "first_records": [{"key_base64": "/w==", "value": "\ufffd"}, {"key": null, "value": "\ufffd"}], "warnings": ["line 1 has U+FFFD, which tools write in place of binary data. It is sent as it is: `walrusmq consume TOPIC --json -b 127.0.0.1:19091` keeps all bytes."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --json
 < {"topic":"t","partition":0,"offset":0,"payload":"a","value_schema_id":1}
 ! walrusmq produce: line 1 is from `kcat -s avro`, which doesn't keep the record's bytes: dump the topic without -s
@@ -623,10 +643,14 @@ $ produce t -n --json --content-only
 < {"topic":"t","key":"k","payload":"a","timestamp":1,"partition":0,"offset":0}
 ! Warning: line 1 is from kaf, which loses binary data and can't tell null from empty: `walrusmq consume TOPIC --json -b 127.0.0.1:19091` keeps all bytes.
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": "k", "value": "a"}], "warnings": ["line 1 is from kaf, which loses binary data and can't tell null from empty: `walrusmq consume TOPIC --json -b 127.0.0.1:19091` keeps all bytes."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --json --content-only
 < {"value":"a","Key":1,"Value":2,"partition":"x","timestamp":"x"}
 ! Warning: line 1 has a field that --content-only leaves out, since it isn't spelt "key".
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "a"}], "warnings": ["line 1 has a field that --content-only leaves out, since it isn't spelt \"key\"."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --json --content-only
 < {"key":"k"}
 ! walrusmq produce: line 1 has no "value" (a tombstone needs "value": null). --json reads dumps of topics. To store each line as it is, leave out --json
@@ -655,6 +679,8 @@ $ produce t -n --json
 < {"Offset":0,"Partition":0,"Timestamp":"2026-01-31T12:00:00Z","Headers":{"h":"+w=="}}
 ! Warning: line 3 may be from kafkactl, which writes binary data in base64 without marking it. It is sent as text: `walrusmq consume TOPIC --json -b 127.0.0.1:19091` keeps all bytes.
 | {"topic": "t", "records": 3, "dry_run": true, "first_records": [{"key": null, "value": "YQ=="}, {"key": null, "value": "a b"}, {"key": null, "value": null, "headers": [{"name": "h", "value": "+w=="}]}], "warnings": ["line 3 may be from kafkactl, which writes binary data in base64 without marking it. It is sent as text: `walrusmq consume TOPIC --json -b 127.0.0.1:19091` keeps all bytes."]}
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --json
 < {"Offset":0,"Partition":0,"Timestamp":"2026-01-31T12:00:00Z","Key":"\\ufffd"}
 ! walrusmq produce: line 1 is from Kafka UI, which has replaced binary data with \ufffd: use `walrusmq consume TOPIC --json -b 127.0.0.1:19091`

@@ -1,4 +1,4 @@
-"""``produce`` warns once, before it sends anything, and asks only a person. A script can make that a refusal."""
+"""``produce`` warns once, before it sends anything, and goes on only after a yes."""
 
 import json
 import os
@@ -16,8 +16,8 @@ pty = pytest.importorskip("pty")
 pytestmark = pytest.mark.medium
 
 
-@pytest.mark.parametrize(("answer", "is_sent"), [(b"n\n", False), (b"y\n", True), (None, True)])
-def test_a_warning_comes_first_and_a_no_sends_nothing(broker, tmp_path, answer, is_sent):
+@pytest.mark.parametrize(("answer", "is_sent"), [(b"n\n", False), (b"y\n", True), (b"\n", False), (None, False)])
+def test_a_warning_comes_first_and_only_a_yes_sends(broker, tmp_path, answer, is_sent):
     topic = f"warned-{answer and answer.decode().strip()}"
     broker.create_topic(topic)
     (tmp_path / "rows.csv").write_text("Ann,gold\nBo,tin\n")
@@ -50,38 +50,33 @@ def dump_of(count, **last):
     return "".join(json.dumps(fields) + "\n" for fields in [*[fine] * count, fine | last])
 
 
-@pytest.mark.parametrize(
-    ("last", "finding"),
-    [({"timestamp": 1}, "a record is "), ({"key": "d", "partition": 7}, "the records would keep their partitions")],
-)
-def test_a_warning_that_needs_the_topic_refuses_before_the_first_record(broker, tmp_path, capsys, last, finding):
-    topic = f"refusing-{len(last)}"
-    broker.create_topic(topic, partitions=50)
-    (tmp_path / "dump").write_text(dump_of(600, **last))
-    words = ["produce", topic, "--json", "-i", str(tmp_path / "dump"), "-b", broker.bootstrap_servers]
+def test_a_warning_that_needs_the_topic_refuses_before_the_first_record(broker, tmp_path, capsys):
+    broker.create_topic("refusing", partitions=50)
+    (tmp_path / "dump").write_text(dump_of(600, key="d", partition=7))
+    words = ["produce", "refusing", "--json", "-i", str(tmp_path / "dump"), "-b", broker.bootstrap_servers]
 
-    assert main([*words, "--fail-on-warning"]) == 1
+    assert main(words) == 1
     said = capsys.readouterr().err
-    assert said.count("Warning: ") == said.count(f"Warning: {finding}") == said.count("Nothing was sent.") == 1
-    assert not broker.records(topic)
+    assert said.count("Warning: the records keep their partitions") == said.count("Nothing was sent.") == 1
+    assert not broker.records("refusing")
 
-    assert main([*words, "--fail-on-warning", "--content-only"]) == 0
-    assert len(broker.records(topic)) == 601
+    assert main([*words, "--yes"]) == 0
+    assert len(broker.records("refusing")) == 601
 
 
 def test_a_warning_late_in_a_slow_pipe_refuses_all_of_it(broker):
-    broker.create_topic("slow")
+    broker.create_topic("slow", partitions=50)
     command = [sys.executable, "-m", "walrusmq", "produce", "slow", "--json", "--fail-on-warning"]
     command += ["--bootstrap", broker.bootstrap_servers]
-    *start, last = dump_of(3, timestamp=1).splitlines(keepends=True)
+    *start, last = dump_of(3, key="d", partition=7).splitlines(keepends=True)
 
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
         run.stdin.writelines(start)
         run.stdin.flush()
-        assert "nothing is sent until the input has ended" in run.stderr.readline()
+        assert "Nothing is sent until the input has ended" in run.stderr.readline()
         _, said = run.communicate(last, PROCESS_PATIENCE_S)
 
-    assert (run.returncode, "Warning: a record is" in said) == (1, True)
+    assert (run.returncode, "Warning: the records keep" in said) == (1, True)
     assert not broker.records("slow")
 
 

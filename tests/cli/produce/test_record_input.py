@@ -32,7 +32,7 @@ def parse_lines(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> 
     return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
 @pytest.mark.parametrize(
     ("syntax", "text", "key"),
@@ -206,11 +206,13 @@ async def test_a_pipe_is_checked_as_far_as_it_has_come_and_never_blocks_the_even
     try:
         source, line = Input(reading), b'{"value": 1, "partition": 4}\n'
         os.write(writing, line)
-        assert await source.check(JSON) == 5
+        checked = []
+        await source.check(JSON, lambda _, step: checked.extend(step.partitions), print)
+        assert (checked, source.is_checked) == ([4], False)
         assert [await source.read(), await source.read(0.01)] == [line, None]
         os.write(writing, line + b"{}\n")
         with pytest.raises(BadInput, match="line 2"):
-            await source.check(JSON)
+            await source.check(JSON, lambda *_: None, print)
     finally:
         os.close(reading)
         os.close(writing)

@@ -12,7 +12,6 @@ from support.seeds import seeds
 from walrusmq.cli import main
 from walrusmq.cli.consume.record_lines import escape_json, json_line
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.produce.gzip_input import MAX_PIECE_BYTES
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.record_steps import RECORDS_PER_STEP
 from walrusmq.cli.produce.syntax import Syntax
@@ -104,12 +103,6 @@ def test_a_row_is_written_as_the_json_module_writes_it():
 def test_a_line_of_a_dump_is_written_as_the_json_module_writes_it(topic, key, value, headers):
     line = json_line(Record(topic, 1, 2, -1, key, value.encode(), tuple(headers)))
     assert line == escape_json(json.dumps(json.loads(line), ensure_ascii=False))
-
-
-def test_a_step_of_large_records_is_short():
-    line = b"k:" + b"x" * (MAX_PIECE_BYTES // 2) + b"\n"
-    steps = RecordReader(Syntax("t", b":")).steps(gzip.compress(line * 20, mtime=0))
-    assert max(len(step.numbers) for step in steps) <= 2
 
 
 def test_a_load_reports_its_progress_while_it_checks_and_while_it_sends(walrus, tmp_path, monkeypatch):

@@ -81,7 +81,8 @@ $ produce t -n --format csv --delimiter ,
 < c|d
 ! Warning: --delimiter ',' makes one cell of each row, but '|' makes 2: use --delimiter '|', or add --header-line 1 if there is only one column.
 | line 2: value {"a|b": "c|d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --delimiter , --header-line 1
 < a;b
 < c;d
@@ -253,7 +254,8 @@ $ produce t -n --format csv --header-line 2
 < c,d
 ! Warning: line 1 is as wide as the header in line 2, and isn't sent: use --header-line 1, or 0 if there is no header. If it is meant so, add --skip-lines 1-1.
 | line 3: value {"a": "c", "b": "d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --header-line 2
 < x,
 < a,b
@@ -273,7 +275,8 @@ $ produce t -n --format csv --header-line 3
 < c,d
 ! Warning: line 2 is as wide as the header in line 3, and isn't sent: use --header-line 2, or 0 if there is no header. If it is meant so, add --skip-lines 1-2.
 | line 4: value {"a": "c", "b": "d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --header-line 1
 <
 < a,b
@@ -292,7 +295,8 @@ $ produce t -n --format csv --header-line 1 --skip-lines 1
 ! Warning: line 1 is both the --header-line and in --skip-lines, so a later line is the header: count all lines for --header-line, or use 0 to send rows without a header.
 ! Line 2 is the header ('a', ...). The text above it isn't sent.
 | line 3: value {"a": "c", "b": "d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --skip-lines 1
 < x,y
 < a,b
@@ -591,12 +595,12 @@ $ produce t -n --format csv
 $ produce t -n --format csv
 < a,b
 < \xe9,c
-! walrusmq produce: line 2 isn't UTF-8: name its encoding, as in --encoding cp1252
+! walrusmq produce: line 2 isn't UTF-8: name the input's encoding, as in --encoding cp1252
 = exit 1
 $ produce t -n --format csv
 < a,b
 < \x81,c
-! walrusmq produce: line 2 isn't UTF-8: name its encoding, as in --encoding latin-1
+! walrusmq produce: line 2 isn't UTF-8: name the input's encoding, as in --encoding cp1252
 = exit 1
 $ produce t -n --format csv
 < a,b
@@ -947,9 +951,10 @@ $ produce t -n --format csv --skip-column ' B'
 $ produce t -n --format csv --skip-column B --skip-column b --ragged
 < a,b
 < c,d
-! --skip-column 'B' had no effect: no row has that column.
+! Warning: there is no column 'B' to skip, so the one that you mean may be sent.
 | line 2: value {"a": "c"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --rename-column a=x --skip-column a
 < a,b
 < c,d
@@ -969,6 +974,7 @@ $ produce t -n --format csv --ragged --skip-column Column_3
 < a,b
 < c,d
 < e,f,g
+! Warning: there is no column 'Column_3' to skip, so the one that you mean may be sent.
 ! Column 3 has no name, so it is sent as 'column_3'.
 | line 2: value {"a": "c", "b": "d"}
 ! walrusmq produce: there is no column 'Column_3' to skip: use --skip-column 'column_3'
@@ -989,7 +995,8 @@ $ produce t -n --format csv --columns b,a
 < c,d
 ! Warning: --columns has 'b' as column 1, but line 1 has it as column 2: give the names in the file's order, or use --rename-column. If it is meant so, add --header-line 1.
 | line 2: value {"b": "c", "a": "d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --columns x,a --header-line 1
 < a,b
 < c,d
@@ -1006,7 +1013,8 @@ $ produce t -n --format csv --columns a,y
 < c,d
 ! Warning: --columns assumes that line 1 ('a', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 | line 2: value {"a": "c", "y": "d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --columns x,y
 < a,b
 < 1,2
@@ -1030,7 +1038,8 @@ $ produce t -n --format csv --columns a,b --header-line 0
 ! Warning: line 1 has the names of --columns, but is sent as a row: use --header-line 1.
 | line 1: value {"a": "A", "b": "B"}
 | line 2: value {"a": "c", "b": "d"}
-| would send 2 records to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --columns a --header-line 0
 < a
 < b
@@ -1042,7 +1051,8 @@ $ produce t -n --format csv --columns '#,y'
 < c,d
 ! Warning: --columns assumes that line 1 ('$', ...) is the header, and isn't sent: add --header-line 0 to send it, or --header-line 1 to leave it out.
 | line 2: value {"#": "c", "y": "d"}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 
 ## Skipped lines are checked
 >>> limit("produce.record_formats.MAX_FOOTER_LINES", 1)
@@ -1079,7 +1089,8 @@ $ produce t -n --format csv --skip-lines 2-3
 < f,g"
 ! Warning: line 2 seems to begin a row of several lines, and --skip-lines leaves out only some: skip 2-4, or none.
 | line 4: value {"a": "f", "b": "g\""}
-| would send 1 record to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv --skip-lines 2-3
 < a,b
 < c,"d
@@ -1112,7 +1123,8 @@ $ produce t -n --format csv --skip-lines 3 --skip-lines 6
 ! Warning: line 2 seems to begin a row of several lines, and --skip-lines leaves out only some: skip all of them, or none.
 | line 2: value {"a": "c", "b": "d\nf"}
 | line 5: value {"a": "g", "b": "h\nj"}
-| would send 2 records to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 >>> limit("produce.csv_rows.SAMPLE_LINES", 2)
 $ produce t -n --format csv --skip-lines 3
 < a;b
@@ -1122,7 +1134,8 @@ $ produce t -n --format csv --skip-lines 3
 ! Warning: line 3 seems to begin a row of several lines, and --skip-lines leaves out only some: skip 3-4, or none.
 | line 2: value {"a": "c", "b": "d"}
 | line 4: value {"a": "g", "b": "h\""}
-| would send 2 records to t
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n --format csv
 < a,b
 < ,

@@ -110,10 +110,9 @@ def test_json_copies_a_topic_exactly(run: Run, broker: Broker) -> None:
             at = 1_700_000_000_000 - number
             producer.send("original", value, values[number - 1], number % 3, at, headers[:number])
     dump = run("consume", "original", "--json")
-    created, of_age, of_keys = run("produce", "copy", "--json", given=dump, code=0).splitlines()
-    assert created == b"created topic copy with 3 partitions"
-    assert b"retention" in of_age
+    of_keys, created = run("produce", "copy", "--json", "--yes", given=dump, code=0).splitlines()
     assert b"--repartition" in of_keys
+    assert created == b"created topic copy with 3 partitions"
     assert contents(broker, "copy") == contents(broker, "original")
     assert "/wA=" in [json.loads(line).get("value_base64") for line in dump.splitlines()]
 

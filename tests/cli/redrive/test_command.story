@@ -66,6 +66,7 @@ $ consume orders -p 1 --format '{value} {headers}' -n 4
 >>> commit("walrusmq-redrive", dlq=[5, 1]); watch_cursor(); before("Produce", lambda: send("dlq", "late"), times=1)
 $ redrive dlq --to orders -n 9
 ~ bar: reading dlq-0 (4 of 4)
+~ bar: reading dlq-0 (4 of 4)
 ~ 0 s: OffsetCommit [(0, 0)]
 ~ no bar
 ! Every group that reads orders gets these records again, not only the one that failed.
@@ -190,27 +191,21 @@ $ redrive dlq --skip
 ...           when=lambda asked: asked.topics[0].name == "jobs" and asked.topics[0].partitions[0].timestamp == -2)
 >>> watch_reads()
 $ redrive dlq --dry-run
-~ 0 s: ListOffsets [0]
-~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [0, 1, 2]
+~ 0 s: ListOffsets [0, 1, 2]
 ! Every group that reads jobs gets these records again, not only the one that failed.
-~ 0 s: ListOffsets [1, 2]
-~ 0 s: ListOffsets [1, 2]
 | would send 9 letters to jobs
 >>> watch_reads(); limit("redrive.original_records.MAX_KEPT_BYTES", 6 * 402)
 $ redrive dlq --dry-run
-~ 0 s: ListOffsets [0]
-~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [0, 1, 2]
+~ 0 s: ListOffsets [0, 1, 2]
 ! Every group that reads jobs gets these records again, not only the one that failed.
-~ 0 s: ListOffsets [1, 2]
-~ 0 s: ListOffsets [1, 2]
 | would send 9 letters to jobs
 >>> watch_reads(); limit("redrive.original_records.MAX_KEPT_BYTES", 3 * 402); limit("redrive.original_records.MAX_PARTITIONS_PER_READ", 1)
 $ redrive dlq --to copy
-~ 0 s: ListOffsets [0]
-~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [0, 1, 2]
+~ 0 s: ListOffsets [0, 1, 2]
 ! Every group that reads copy gets these records again, not only the one that failed.
-~ 0 s: ListOffsets [1, 2]
-~ 0 s: ListOffsets [1, 2]
 | sent 9 letters to copy
 $ consume copy
 | 0a
@@ -222,6 +217,34 @@ $ consume copy
 | 0c
 | 1c
 | 2c
+
+## What can't be checked, or would split a key, needs a yes before any record is sent
+>>> topic("prices", cleanup_policy="compact"); send("prices", [("a", "1"), ("a", "2")])
+>>> send("dlq", "x", headers=origin("orders", 0, 0)); send("dlq", [("a", "1")], headers=origin("prices", 0, 0))
+>>> refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED")
+$ redrive dlq
+! Warning: if prices is compacted, these records replace newer values. Checking that needs the right DESCRIBE_CONFIGS.
+! walrusmq redrive: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> offsets("walrusmq-redrive"); refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED")
+|
+$ redrive dlq --yes
+! Warning: if prices is compacted, these records replace newer values. Checking that needs the right DESCRIBE_CONFIGS.
+! Every group that reads orders gets these records again, not only the one that failed.
+! Every group that reads prices gets these records again, not only the one that failed.
+| sent 1 letter to orders, 1 letter to prices
+>>> send("dlq", [(key, "1") for key in "abcdefgh"], headers=origin("orders", 0, 0))
+$ redrive dlq
+! Warning: records return to their old partitions of orders, but producers put some of their keys elsewhere. To place dead letters by key, send them with produce --json --repartition instead.
+! walrusmq redrive: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+% redrive dlq
+< y
+! Warning: records return to their old partitions of orders, but producers put some of their keys elsewhere. To place dead letters by key, send them with produce --json --repartition instead.
+! Cluster: 127.0.0.1:19091
+! Send the records anyway? [y/N]: y
+! Every group that reads orders gets these records again, not only the one that failed.
+| sent 8 letters to orders
 
 ## A compacted topic keeps its newer values
 >>> topic("prices", cleanup_policy="compact"); send("prices", [("a", "1"), ("b", "1"), ("c", "1"), ("a", "2"), ("c", None)])
@@ -237,7 +260,7 @@ $ redrive dlq --dry-run --overwrite
 | would send 3 letters to prices
 >>> refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED")
 $ redrive dlq --dry-run
-! If prices is compacted, these records replace newer values. Checking that needs the right DESCRIBE_CONFIGS.
+! Warning: if prices is compacted, these records replace newer values. Checking that needs the right DESCRIBE_CONFIGS.
 ! Every group that reads prices gets these records again, not only the one that failed.
 | would send 3 letters to prices
 >>> send("dlq", [("b", "1")], 1, headers=origin("orders", 0, 0)); limit("redrive.latest_values.MAX_KEYS", 3)
@@ -255,9 +278,9 @@ $ redrive dlq --dry-run
 # No partitioner puts all of these keys into partition 0.
 >>> send("dlq", [(key, "1") for key in "abcdefgh"], 1, headers=origin("orders", 0, 0))
 $ redrive dlq --dry-run --overwrite
+! Warning: records return to their old partitions of orders, but producers put some of their keys elsewhere. To place dead letters by key, send them with produce --json --repartition instead.
 ! Every group that reads prices gets these records again, not only the one that failed.
 ! Every group that reads orders gets these records again, not only the one that failed.
-! Warning: records return to their old partitions of orders, but producers put some of their keys elsewhere. To place dead letters by key, send them with produce --json --repartition instead.
 | would send 9 letters to orders, 3 letters to prices
 
 ## From a retry topic only what was given up goes back
@@ -305,12 +328,14 @@ $ consume orders -o 2
 ...     watch("ListOffsets", lambda asked: sorted(part.partition_index for part in asked.topics[0].partitions), when=of_jobs)
 >>> refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED", {"partition_index": 2}, when=of_jobs); watch_reads()
 $ redrive dlq --dry-run
+~ 0 s: ListOffsets [0, 1, 2]
 ~ 0 s: ListOffsets [0]
 ~ 0 s: ListOffsets [0]
+~ 0 s: ListOffsets [1]
+~ 0 s: ListOffsets [1]
+~ 0 s: ListOffsets [2]
+~ 0 s: ListOffsets [2]
 ! Every group that reads jobs gets these records again, not only the one that failed.
-~ 0 s: ListOffsets [1, 2]
-~ 0 s: ListOffsets [1]
-~ 0 s: ListOffsets [1]
 ~ 0 s: ListOffsets [2]
 ! walrusmq redrive: offset 2 of dlq-0 can't be sent back: finding an offset of jobs-2: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). The next run begins there
 | would send 2 letters to jobs
@@ -320,6 +345,9 @@ $ redrive dlq --dry-run
 >>> send("dlq", [None], 1, headers=share("jobs", 0, 1)); send("dlq", [None], 1, headers=share("jobs", 0, 9))
 >>> send("dlq", [None], 1, headers=share("jobs", 0, 1)); send("dlq", [None], 1, headers=share("jobs", 2, 1))
 $ redrive dlq --dry-run --skip
+~ 0 s: ListOffsets [0, 1, 2]
+~ 0 s: ListOffsets [0, 1, 2]
+~ 0 s: ListOffsets [0]
 ~ 0 s: ListOffsets [0]
 ~ 0 s: ListOffsets [0]
 ! Every group that reads jobs gets these records again, not only the one that failed.

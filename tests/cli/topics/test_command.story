@@ -8,8 +8,10 @@ $ topics list
 ! There are no topics. Create one: `walrusmq topics create NAME -b 127.0.0.1:19091`
 $ topics list --json
 | []
-$ topics create orders -p 2 -c retention.ms=7d -c ' segment.ms=1h' -c retention.ms=2d
-! --config names retention.ms again, and only the last value counts.
+$ topics create orders -p 2 -c retention.ms=7d -c retention.ms=2d
+! walrusmq topics create: --config gives retention.ms two values (see `walrusmq topics create --help`)
+= exit 2
+$ topics create orders -p 2 -c retention.ms=48h -c ' segment.ms=1h' -c retention.ms=2d
 | created orders with 2 partitions
 $ topics create orders
 ! walrusmq topics create: creating topic orders: Topic 'orders' already exists.
@@ -252,10 +254,10 @@ $ topics alter a b a -p 2 --json
 $ topics alter b -c retention.ms=5000 -c retention.bytes=100
 | changed b
 $ topics alter b -c retention.ms=1000 -c retention.bytes=99
-! b now deletes records that are older than 1s, and the oldest records of a partition with more than 99 bytes. If that is a mistake, run at once: `walrusmq topics alter b --config retention.bytes=100 --config retention.ms=5000 -b 127.0.0.1:19091`
+! b now deletes records that are older than 1s, and the oldest records of a partition with more than 99 bytes. To undo that, run `walrusmq topics alter b --config retention.bytes=100 --config retention.ms=5000 -b 127.0.0.1:19091`
 | changed b
 $ topics alter b -c retention.ms=0 -c retention.bytes=-1
-! b now deletes records that are older than 0ms. If that is a mistake, run at once: `walrusmq topics alter b --config retention.bytes=99 --config retention.ms=1000 -b 127.0.0.1:19091`
+! b now deletes records that are older than 0ms. To undo that, run `walrusmq topics alter b --config retention.bytes=99 --config retention.ms=1000 -b 127.0.0.1:19091`
 | changed b
 $ topics describe b
 | b: 2 partitions, 0 records
@@ -267,10 +269,10 @@ $ topics describe b
 | retention.bytes=-1
 | retention.ms=0
 $ topics alter b -c cleanup.policy=compact -c retention.ms=-1
-! b now deletes all but the last record of each key. If that is a mistake, run at once: `walrusmq topics alter b --config cleanup.policy=delete --config retention.ms=0 -b 127.0.0.1:19091`
+! b now deletes all but the last record of each key. To undo that, run `walrusmq topics alter b --config cleanup.policy=delete --config retention.ms=0 -b 127.0.0.1:19091`
 | changed b
 $ topics alter b -c cleanup.policy=compact,delete -c retention.bytes=0
-! b now deletes the oldest records of a partition with more than 0 bytes. If that is a mistake, run at once: `walrusmq topics alter b --config cleanup.policy=compact --config retention.bytes=-1 -b 127.0.0.1:19091`
+! b now deletes the oldest records of a partition with more than 0 bytes. To undo that, run `walrusmq topics alter b --config cleanup.policy=compact --config retention.bytes=-1 -b 127.0.0.1:19091`
 | changed b
 $ topics describe b
 | b: 2 partitions, 0 records
@@ -282,13 +284,17 @@ $ topics describe b
 | cleanup.policy=compact,delete
 | retention.bytes=0
 | retention.ms=-1
-$ topics alter --all --reset retention.bytes --reset no.such.setting --reset segment.ms -c segment.ms=1h --json
-! --reset no.such.setting had no effect: a shows no such setting.
-! --config segment.ms had no effect, since --reset names it too.
-| {"topic": "a", "partitions": 2, "configs": {"segment.ms": null, "retention.bytes": null, "no.such.setting": null}}
-| {"topic": "b", "partitions": 2, "configs": {"segment.ms": null, "retention.bytes": null, "no.such.setting": null}}
+$ topics alter --all --reset segment.ms -c segment.ms=1h
+! walrusmq topics alter: both --config and --reset name segment.ms (see `walrusmq topics alter --help`)
+= exit 2
+$ topics alter --all --reset retention.bytes --reset no.such.setting
+! walrusmq topics alter: a has no setting no.such.setting to reset. Nothing was changed
+= exit 1
+$ topics alter --all --reset retention.bytes --reset segment.ms --json
+| {"topic": "a", "partitions": 2, "configs": {"retention.bytes": null, "segment.ms": null}}
+| {"topic": "b", "partitions": 2, "configs": {"retention.bytes": null, "segment.ms": null}}
 $ topics alter b --reset retention.ms
-! b now deletes records that are older than 7d. If that is a mistake, run at once: `walrusmq topics alter b --config retention.ms=-1 -b 127.0.0.1:19091`
+! b now deletes records that are older than 7d. To undo that, run `walrusmq topics alter b --config retention.ms=-1 -b 127.0.0.1:19091`
 | changed b
 >>> refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED", times=1)
 $ topics alter a -c retention.ms=1
@@ -299,7 +305,7 @@ $ topics alter a -c retention.ms=2
 = exit 1
 >>> alter("DescribeConfigs", {"name": "retention.ms"}, value="9000")
 $ topics alter a -c retention.ms=8000
-! a now deletes records that are older than 8s. If that is a mistake, run at once: `walrusmq topics alter a --config retention.ms=9000 -b 127.0.0.1:19091`
+! a now deletes records that are older than 8s. To undo that, run `walrusmq topics alter a --config retention.ms=9000 -b 127.0.0.1:19091`
 | changed a
 >>> alter("DescribeConfigs", {"name": "segment.ms"}, name="vendor.setting")
 $ topics alter a --reset vendor.setting
@@ -332,6 +338,88 @@ $ topics alter a -r 1
 $ topics alter a -r auto
 | changed a
 | The nodes now add or remove copies in the background, and clients can go on. To watch: `walrusmq topics describe a -b 127.0.0.1:19091`, or `walrusmq nodes -b 127.0.0.1:19091` for all topics.
+
+## A change that deletes stored records needs a yes, and changes no topic before it
+>>> start(); topic("fresh"); topic("old", 2); topic("table", cleanup_policy="compact"); topic("kept", retention_ms=-1)
+>>> send("fresh", "abc"); send("old", "a", 1, ago_s=7200); send("table", [("k", "v")], ago_s=8 * 86_400); send("kept", "a", ago_s=8 * 86_400)
+$ topics alter fresh old -c retention.ms=1h
+! Warning: old would delete records that are older than 1h, which affects what is stored in old-1.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ topics describe fresh
+| fresh: 1 partition, 3 records
+| PARTITION  LEADER  REPLICAS  IN SYNC  FIRST  END
+| 0          node 1  1         1        0      3
+! cleanup policy: delete (default)
+! retention: 7d (default)
+$ topics alter fresh old -c retention.ms=3h
+! fresh now deletes records that are older than 3h. To undo that, run `walrusmq topics alter fresh --config retention.ms=604800000 -b 127.0.0.1:19091`
+| changed fresh
+! old now deletes records that are older than 3h. To undo that, run `walrusmq topics alter old --config retention.ms=604800000 -b 127.0.0.1:19091`
+| changed old
+% topics alter old -c retention.ms=1h
+< n
+! Warning: old would delete records that are older than 1h, which affects what is stored in old-1.
+! Cluster: 127.0.0.1:19091
+! Change the settings anyway? [y/N]: n
+= exit 130
+% topics alter old -c retention.ms=90m
+< y
+! Warning: old would delete records that are older than 1h30m, which affects what is stored in old-1.
+! Cluster: 127.0.0.1:19091
+! Change the settings anyway? [y/N]: y
+! old now deletes records that are older than 1h30m. To undo that, run `walrusmq topics alter old --config retention.ms=10800000 -b 127.0.0.1:19091`
+| changed old
+$ topics alter old -c retention.ms=1h --yes
+! Warning: old would delete records that are older than 1h, which affects what is stored in old-1.
+! old now deletes records that are older than 1h. To undo that, run `walrusmq topics alter old --config retention.ms=5400000 -b 127.0.0.1:19091`
+| changed old
+$ topics alter fresh -c retention.bytes=10
+! Warning: fresh would delete the oldest records of a partition with more than 10 bytes, which affects what is stored in fresh-0.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ topics alter fresh -c retention.bytes=10kB
+! fresh now deletes the oldest records of a partition with more than 10,000 bytes. To undo that, run `walrusmq topics alter fresh --config retention.bytes=-1 -b 127.0.0.1:19091`
+| changed fresh
+$ topics alter fresh -c cleanup.policy=compact
+! Warning: fresh would delete all but the last record of each key, which affects what is stored in fresh-0.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ topics alter table --reset cleanup.policy
+! Warning: table would delete records that are older than 7d, which affects what is stored in table-0.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ topics alter table -c cleanup.policy=compact,delete -c retention.ms=-1
+| changed table
+$ topics alter kept --reset retention.ms
+! Warning: kept would delete records that are older than 7d, which affects what is stored in kept-0.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ topics alter kept -c retention.ms=soon
+! walrusmq topics alter: retention.ms can't be 'soon': a duration looks like 500ms, 10s, 1h30m or 7d (see `walrusmq topics alter --help`)
+= exit 2
+# What can't be examined counts as affected.
+>>> leaderless("fresh", 0)
+$ topics alter fresh -c retention.ms=2h
+! Warning: fresh would delete records that are older than 2h, which affects what is stored in fresh-0.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED")
+$ topics alter fresh -c retention.ms=2h
+! Warning: fresh would delete records that are older than 2h, and may have such records: finding an offset of fresh-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this).
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> refuse("CreateTopics", "TOPIC_AUTHORIZATION_FAILED")
+$ topics alter fresh --reset retention.ms
+! Warning: the broker doesn't say what its retention.ms is, so fresh may lose records.
+! walrusmq topics alter: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+>>> refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED")
+$ topics alter kept -c retention.ms=1d -c cleanup.policy=delete
+! Warning: what another cleanup.policy deletes from kept can't be told without the right DESCRIBE_CONFIGS.
+! Warning: kept would delete records that are older than 1d, which affects what is stored in kept-0.
+! walrusmq topics alter: refused because of the warnings above. To go ahead anyway, add --yes
+= exit 1
 
 ## A deletion asks first, and spares all topics if one is protected
 >>> start(); topic("a"); topic("b"); topic("c"); topic("kept", walrus_deletion_protection="true")

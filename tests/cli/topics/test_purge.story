@@ -8,16 +8,16 @@
 $ topics purge empty
 | purged 0 records from empty
 $ topics purge orders
-! Group behind hasn't read all that goes from orders-0, orders-1. Its consumers may then jump to the end, past the records that stay. Stop them first, and after the purge run `walrusmq groups reset behind --topic orders:0,1 --to earliest -b 127.0.0.1:19091`
+! Group behind hasn't read all that goes from orders-0, orders-1, and skips that.
 ! Share group workers loses unfinished jobs in orders-0.
 ! orders would lose 5 records: all that it has.
 ! walrusmq topics purge: can't ask you to confirm, since the input isn't a terminal: add --yes
 = exit 1
 % topics purge empty orders audit orders
 < no
-! Group behind hasn't read all that goes from orders-0, orders-1. Its consumers may then jump to the end, past the records that stay. Stop them first, and after the purge run `walrusmq groups reset behind --topic orders:0,1 --to earliest -b 127.0.0.1:19091`
+! Group behind hasn't read all that goes from orders-0, orders-1, and skips that.
 ! Share group workers loses unfinished jobs in orders-0.
-! Group other hasn't read all that goes from audit-0. Its consumers may then jump to the end, past the records that stay. Stop them first, and after the purge run `walrusmq groups reset other --topic audit:0 --to earliest -b 127.0.0.1:19091`
+! Group other hasn't read all that goes from audit-0, and skips that.
 ! empty would lose 0 records: all that it has.
 ! orders would lose 5 records: all that it has.
 ! audit would lose 1 record: all that it has.
@@ -40,6 +40,33 @@ $ topics purge orders audit --json -y
 | {"topic": "audit", "records": 1}
 = after 5 s
 $ consume orders audit
+
+## A stopped group continues at the records that stay, and a running one is named
+>>> start(); topic("orders"); send("orders", "abc", ago_s=7200); send("orders", "de")
+>>> commit("stopped", orders=[1]); commit("running", orders=[1]); commit("ahead", orders=[4]); _ = await member("running", "orders"); sleep(5)
+$ topics purge orders --older-than 1h
+! Group running hasn't read all that goes from orders-0. Its running consumers may then jump to the end, past the records that stay. Stop them first.
+! Group stopped hasn't read all that goes from orders-0, and skips that.
+! orders would lose 3 records: those before 2026-01-31 11:00:05 +0000.
+! walrusmq topics purge: can't ask you to confirm, since the input isn't a terminal: add --yes
+= exit 1
+>>> offsets("stopped")
+| orders-0@1
+$ topics purge orders --older-than 1h -y
+! Group running hasn't read all that goes from orders-0. Its running consumers may then jump to the end, past the records that stay. Stop them first.
+! Group stopped hasn't read all that goes from orders-0, and skips that.
+| purged 3 records from orders
+>>> offsets("stopped"); offsets("running"); offsets("ahead")
+| orders-0@3
+| orders-0@1
+| orders-0@4
+>>> refuse("OffsetCommit", "GROUP_AUTHORIZATION_FAILED", when=lambda asked: asked.group_id == "stopped")
+$ topics purge orders -y
+! Group ahead hasn't read all that goes from orders-0, and skips that.
+! Group running hasn't read all that goes from orders-0. Its running consumers may then jump to the end, past the records that stay. Stop them first.
+! Group stopped hasn't read all that goes from orders-0, and skips that.
+! Group stopped may jump past the records that stay: committing for group stopped in orders-0: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). Before its consumers start, run `walrusmq groups reset stopped --topic orders:0 --to earliest -b 127.0.0.1:19091`
+| purged 2 records from orders
 
 ## An open transaction is named if it loses records
 >>> start(); topic("orders", 2); topic("audit"); send("orders", "a"); send("orders", "b", 1)

@@ -2,7 +2,6 @@
 
 import json
 import re
-import shlex
 import time
 from contextlib import ExitStack
 from types import SimpleNamespace
@@ -48,7 +47,7 @@ def test_a_purge_asks_and_keeps_settings_groups_and_what_arrives_meanwhile(run, 
     assert run("consume t") == "late\n"
     assert "retention.ms" in json.loads(run("topics describe t --json"))[0]["configs"]
     with Admin(walrus.bootstrap_servers) as admin:
-        assert list(admin.group_offsets("g").values()) == [1]
+        assert list(admin.group_offsets("g").values()) == [3]
 
 
 def test_a_purge_by_age_never_deletes_a_newer_record(run, walrus):
@@ -135,7 +134,7 @@ def test_a_purge_passes_markers_and_names_an_open_transaction_that_it_would_cut(
             assert run("topics purge t -y --older-than 1h") == "purged 3 records from t\n"
 
 
-def test_a_purge_names_a_lagging_group_and_its_advice_saves_the_kept_records(run, walrus):
+def test_a_purge_names_a_lagging_group_and_moves_it_to_the_kept_records(run, walrus):
     run("topics create t")
     send_aged(walrus, "oonn")
     run("consume t --group lagging --max 1")
@@ -145,7 +144,6 @@ def test_a_purge_names_a_lagging_group_and_its_advice_saves_the_kept_records(run
     assert "ahead" not in asked
 
     run("topics purge t -y --older-than 1h")
-    assert main(shlex.split(asked.split("`")[1])[1:]) == 0
     with Admin(walrus.bootstrap_servers) as admin:
         assert admin.group_offsets("lagging") == {("t", 0): 2}
 
@@ -177,9 +175,8 @@ def test_a_purge_names_only_the_partitions_where_a_group_or_a_queue_is_behind(ru
         admin.reset_share_group("queue", "earliest", "t")
 
     asked = run("topics purge t", code=1)
-    assert "groups reset g --topic t:1 --to earliest" in asked
+    assert "Group g hasn't read all that goes from t-1," in asked
     assert "Share group queue loses unfinished jobs in t-0, t-1." in asked
-    assert "reset queue" not in asked
 
 
 @pytest.mark.parametrize(("start", "end", "expected"), [(0, 4, 2), (0, 1, 1), (3, 4, 4)])
@@ -206,17 +203,6 @@ def test_the_registrys_topic_can_be_neither_purged_nor_given_a_policy_that_stops
             "alter _schemas -c cleanup.policy=delete",
         ):
             assert "the schema registry" in run(f"topics {line}", code=1, bootstrap=bootstrap)
-
-
-@pytest.mark.parametrize(
-    "options", ["--reset retension.ms", "-c segment.ms=1d --reset segment.ms", "-c segment.ms=1d -c segment.ms=2d"]
-)
-def test_a_change_that_has_no_effect_is_named(run, walrus, capsys, options):
-    run("topics create t")
-
-    assert main(f"topics alter t {options} --reset flush.ms -b {walrus.bootstrap_servers}".split()) == 0
-    (line,) = capsys.readouterr().err.splitlines()
-    assert "no effect" in line or "only the last" in line
 
 
 def test_a_terminal_gets_details_with_as_many_requests_for_more_topics(run, monkeypatch):

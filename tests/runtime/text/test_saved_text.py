@@ -33,7 +33,8 @@ def test_each_way_of_saving_gives_the_same_lines(encoding):
     for lines, mark, ending, has_last in itertools.product(texts, ("", "\ufeff"), ("\n", "\r\n"), (False, True)):
         content = (mark + ending.join(lines) + ending * has_last).encode(encoding)
         for chunk_bytes in (1, 3, len(content)):
-            assert lines_of(content, chunk_bytes) == [line.encode() for line in lines], (content, chunk_bytes)
+            found = lines_of(content, chunk_bytes, is_text=not mark)
+            assert found == [line.encode() for line in lines], (content, chunk_bytes)
         assert decode(content) == "\n".join(lines) + "\n"
 
 
@@ -50,14 +51,8 @@ def test_a_typed_line_does_not_wait_for_the_next():
     assert list(LineSplitter().feed(b"a\n")) == [b"a"]
 
 
-@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
-def test_utf16_of_other_scripts_without_a_mark_is_named(encoding):
-    with pytest.raises(UnreadableText, match="looks like UTF-16"):
-        lines_of("жизнь\nдым\n".encode(encoding), 1)
-
-
 def test_broken_text_is_reported_with_its_line():
-    with pytest.raises(UnreadableText, match="UTF-16-LE, but line 3"):
+    with pytest.raises(UnreadableText, match=r"line 3 isn't utf-16: .* --encoding"):
         lines_of("a\nb\nc".encode("utf-16")[:-1], 100)
     with pytest.raises(UnreadableText, match="line 2 is not UTF-8"):
         decode(b"a\ncaf\xe9\n")

@@ -3,6 +3,8 @@
 A session is a text. ``$ LINE`` runs a tool, and the lines with ``<`` after it are its input. ``> FILE: TEXT`` writes a
 file. ``+ GROUP TOPIC PROTOCOL`` starts a member, and ``-`` stops all members. Lines with ``|`` are the standard output,
 and ``exit N`` is an exit code other than 0. Playing a session replaces those two kinds of lines.
+
+Lines with ``!`` say where our tools are safer: ``! exit 1`` in place of Kafka's 0, or ``! --yes`` to go ahead.
 """
 
 from __future__ import annotations
@@ -53,7 +55,15 @@ def run_with(tools: KafkaTools) -> Run:
     return lambda words, reads: tools.run_exactly(CLASSES[words[0].removesuffix(".sh")], *words[1:], reads=reads)
 
 
-def play(session: str, run: Run, address: str, folder: Path, start_member: Callable[..., None] | None = None) -> str:
+def play(
+    session: str,
+    run: Run,
+    address: str,
+    folder: Path,
+    start_member: Callable[..., None] | None = None,
+    *,
+    are_ours: bool = True,
+) -> str:
     """Return the session with the output of this run. ``localhost:9092`` stands for the broker's address."""
     start_member = start_member or _start_member
     steps = re.split(r"(?m)^(?=[$>+#-])", re.sub(r"(?m)^(\|.*|exit \d+)\n", "", session))
@@ -63,7 +73,8 @@ def play(session: str, run: Run, address: str, folder: Path, start_member: Calla
             text = step.rstrip("\n")
             played.append(f"{text}\n")
             if text.startswith("$"):
-                played.append(_run_step(text.replace("localhost:9092", address).replace("FOLDER", str(folder)), run))
+                real = text.replace("localhost:9092", address).replace("FOLDER", str(folder))
+                played.append(_run_step(real, run, are_ours=are_ours))
             elif text.startswith(">"):
                 name, _, content = text[2:].partition(": ")
                 (folder / name).write_text(content.replace("\\n", "\n"))
@@ -75,10 +86,13 @@ def play(session: str, run: Run, address: str, folder: Path, start_member: Calla
     return "".join(played)
 
 
-def _run_step(step: str, run: Run) -> str:
-    line, *inputs = step.split("\n")
-    words = shlex.split(line[2:])
-    done = run(words, "".join(f"{text[2:]}\n" for text in inputs).replace("\\t", "\t"))
+def _run_step(step: str, run: Run, *, are_ours: bool) -> str:
+    line, *more = step.split("\n")
+    words = shlex.split(line[2:]) + ["--yes"] * (are_ours and "! --yes" in more)
+    done = run(words, "".join(f"{text[2:]}\n" for text in more if text.startswith("<")).replace("\\t", "\t"))
+    if are_ours and "! exit 1" in more:
+        assert done.status == 1, line
+        done = done._replace(status=0)
 
     output = CHANGING.sub(lambda match: "x" * len(match[0]), done.output)
     output = re.sub(r"(?m)^console-consumer-\d+ *(?:\w+ *)*\n", "", output)  # their names and order are random

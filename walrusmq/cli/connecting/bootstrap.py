@@ -79,7 +79,7 @@ def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def destructive_bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add ``--bootstrap`` to a command that deletes, skips or overwrites. It refuses to guess between two clusters."""
+    """Add ``--bootstrap`` to a command that changes something. It refuses to guess between two clusters."""
     return _add_options(function, on_conflict=_refuse_other_cluster)
 
 

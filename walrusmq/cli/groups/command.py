@@ -29,6 +29,7 @@ from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
 from walrusmq.cli.groups.skip import skip
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
@@ -212,7 +213,7 @@ groups.add_command(skip)
 
 @groups.command("delete")
 @click.argument("names", metavar="GROUP...", nargs=-1, required=True)
-@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@yes_option("Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
 async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Servers) -> None:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Mapping, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
@@ -15,6 +14,7 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.groups.lags import (
     topics_of,
 )
+from walrusmq.cli.groups.reset_slips import After, Before, Plan, warn_of_new_group, warn_of_skips
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.groups.watch import (
     find_group,
@@ -27,11 +27,10 @@ from walrusmq.cli.groups.watch import (
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, tell
-from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, duration_text, parse_moment
+from walrusmq.cli.parsing.doubts import Doubts, yes_option
+from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
 from walrusmq.client.errors import BrokerError, ConnectError
 from walrusmq.client.network.servers import Servers
-from walrusmq.findings import wording
-from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
@@ -50,8 +49,6 @@ TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 MAX_OFFSET_DIGITS = 19
 Chosen = Mapping[str, Sequence[int] | None]
 """Partitions by topic. None stands for all of them."""
-Before = Mapping["TopicPartition", int | None]
-After = Mapping["TopicPartition", int]
 
 _WITH_PARTITIONS = re.compile(r"([^:]+):([0-9]{1,9}(?:, ?[0-9]{1,9})*)")
 
@@ -91,6 +88,7 @@ def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment |
 @click.option("--share", is_flag=True, help="If the group doesn't exist, make it a share group.")
 @click.option("--only-back", is_flag=True, help="Move no offset forward, so that the group skips no record.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
+@yes_option("Reset the group in spite of warnings.")
 @json_option
 @destructive_bootstrap_option
 async def reset(
@@ -104,12 +102,15 @@ async def reset(
     share: bool,
     only_back: bool,
     dry_run: bool,
+    yes: bool,
     as_json: bool,
     bootstrap: Servers,
 ) -> None:
     """Reset a group's offsets.
 
     Stop the group's members first, or use --live. To get past one bad record, use `walrusmq groups skip`.
+
+    A reset that skips unread records needs a confirmation, unless it goes to latest, or moves one partition by offsets.
     """
     from walrusmq.client.admin.admin import Admin
 
@@ -127,6 +128,9 @@ async def reset(
 
         before = await offsets_of(admin, name, is_shared=is_shared)
         chosen = _choose_partitions(name, topics, partitions, before)
+        if isinstance(to, int):
+            to = await _offset_or_time(admin, chosen, to)
+
         after = await _targets(admin, chosen, before, to=to, by=by)
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
@@ -135,18 +139,27 @@ async def reset(
             tell("--live has no effect on a share group: its members must be stopped.", err=True)
 
         is_live = live and not is_shared
+        doubts = Doubts(yes=yes)
+        plan = Plan(name, before, after, firsts=await _places(admin, chosen, "earliest"), is_shared=is_shared)
+        if group is None and not before and after:
+            await warn_of_new_group(admin, name, doubts, is_live=is_live)
+        elif before and (new := set(topics_of(after)) - set(topics_of(before))):
+            tell(f"Group {name} has no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
+
+        warn_of_skips(plan, to, doubts)
+        if is_live and members:
+            assigned = {where for member in members for where in member.partitions}
+            await warn_of_missing_offsets(admin, assigned - {*before, *after}, doubts)
+            await warn_of_libraries(admin, members, doubts)
+        if not dry_run:
+            doubts.settle(f"Reset {name} anyway?")
+
         if is_live:
             await admin.reset_group(name, {} if dry_run else after, live=True)
         elif after and not dry_run:
             await (admin.reset_share_group(name, after) if is_shared else _reset_empty(admin, name, after))
 
         _show(name, before, after, dry_run=dry_run, as_json=as_json)
-        _warn_of_new_names(name, group, before, after)
-        _warn_of_skips(name, before, after, is_shared=is_shared)
-        if is_live and members:
-            warn_of_missing_offsets({where for member in members for where in member.partitions} - {*before, *after})
-            await warn_of_libraries(admin, members)
-
         if dry_run and not as_json:
             tell("Nothing was changed.", err=True)
         if is_live and members and after and wait_s and not dry_run:
@@ -187,8 +200,6 @@ async def _targets(admin: Admin, chosen: Chosen, before: Before, *, to: Moment |
     if isinstance(to, int):
         return await _near(admin, chosen, to)
 
-    if isinstance(to, datetime):
-        _warn_if_future(to.timestamp())
     return await _places(admin, chosen, to)
 
 
@@ -203,29 +214,6 @@ def _show(name: str, before: Before, after: After, *, dry_run: bool, as_json: bo
         for where, offset in sorted(after.items())
     ]
     show_table(("TOPIC", "PARTITION", "BEFORE", "AFTER"), rows, key_columns=2)
-
-
-def _warn_if_future(moment_s: float) -> None:
-    ahead_s = moment_s - clocks.wall_s()
-    if ahead_s >= 1:
-        advice = "A time without a zone is local: add Z for UTC"
-        tell(f"That time is {duration_text(ahead_s)} in the future, so it means the end. {advice}.", err=True)
-
-
-def _warn_of_new_names(name: str, group: GroupDescription | None, before: Before, after: After) -> None:
-    """A misspelt group, or the wrong topic, gets offsets like any other."""
-    if group is None and not before and after:
-        tell(f"There was no group {name}, so the reset creates it. `walrusmq groups list` shows the others.", err=True)
-    elif before and (new := set(topics_of(after)) - set(topics_of(before))):
-        tell(f"Group {name} had no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
-
-
-def _warn_of_skips(name: str, before: Before, after: After, *, is_shared: bool) -> None:
-    skipped = {where: new - old for where, new in after.items() if (old := before.get(where)) is not None and old < new}
-    if skipped:
-        records = counted(sum(skipped.values()), "unread record")
-        advice = "" if is_shared else f" {wording.command('groups skip', name)} skips one bad record, and keeps it."
-        tell(f"This skips up to {records}, in {listed(skipped)}.{advice}", err=True)
 
 
 async def _reset_empty(admin: Admin, name: str, offsets: Mapping[TopicPartition, int]) -> None:
@@ -305,19 +293,21 @@ async def _next_records(
     return stored
 
 
-async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartition, int]:
-    """Clamp ``number`` to each partition's offsets.
+async def _offset_or_time(admin: Admin, topics: Chosen, number: int) -> int | datetime:
+    """A number is a time if it exceeds every end offset, and looks like a timestamp."""
+    timestamp_ms = _as_timestamp_ms(number)
+    if timestamp_ms is None or number <= max((await _places(admin, topics, "latest")).values(), default=0):
+        return number
 
-    If the number exceeds every end offset and looks like a timestamp, return the offsets at that time instead.
-    """
+    moment = datetime.fromtimestamp(timestamp_ms / 1000, UTC)
+    tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment:%Y-%m-%d %H:%M:%S} UTC.", err=True)
+    return moment
+
+
+async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartition, int]:
+    """Clamp ``number`` to each partition's offsets."""
     first = await _places(admin, topics, "earliest")
     end = await _places(admin, topics, "latest")
-
-    if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
-        moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))
-        tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment}.", err=True)
-        _warn_if_future(timestamp_ms / 1000)
-        return await _places(admin, topics, timestamp_ms)
 
     nearest = {where: min(max(number, first.get(where, 0)), last) for where, last in end.items()}
     if outside := [str(where) for where in sorted(nearest) if nearest[where] != number]:

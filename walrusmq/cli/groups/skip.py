@@ -29,6 +29,7 @@ from walrusmq.cli.groups.watch import (
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, tell
+from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.records.record_spans import first_records, read_span
 from walrusmq.client.errors import BrokerError, ClientError
@@ -80,6 +81,7 @@ class Outcome(Enum):
 @click.option("--uncommitted", is_flag=True, help="Also show and skip aborted records. They aren't kept.")
 @wait_option(WAIT_S, "How long to wait for the group to move.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would be skipped.")
+@yes_option("Skip the record in spite of warnings.")
 @json_option
 @registry_options("the cluster's own")
 @destructive_bootstrap_option
@@ -93,6 +95,7 @@ async def skip(
     uncommitted: bool,
     wait_s: int,
     dry_run: bool,
+    yes: bool,
     as_json: bool,
     bootstrap: Servers,
 ) -> int:
@@ -123,6 +126,7 @@ async def skip(
             group=name,
             before=before,
             unread=await find_unread(admin, before, topic, partition),
+            doubts=Doubts(yes=yes),
             wait_s=wait_s,
             is_dry_run=dry_run,
             as_json=as_json,
@@ -154,6 +158,7 @@ class Skip:
     group: str
     before: Progress
     unread: Mapping[TopicPartition, Unread]
+    doubts: Doubts
     wait_s: int
     is_dry_run: bool
     as_json: bool
@@ -208,6 +213,10 @@ class Skip:
         (shown,) = await records_as_json(self.decoder, records)
         is_live = await self._can_reset_live()
 
+        await warn_of_missing_offsets(self.admin, self.before.assigned - {where, *self.before.offsets}, self.doubts)
+        if not self.is_dry_run:
+            self.doubts.settle("Skip the record anyway?")
+
         try:
             good = await self._keep(where, self.unread[where].start, offset, topic + GOOD_SUFFIX, "passed over")
             bad = await self._keep(where, offset, offset + 1, topic, "skipped")
@@ -222,7 +231,6 @@ class Skip:
         if not self.as_json:
             await show_records(self.decoder, records)
             self._report(where, offset, topic, good=good, bad=bad)
-        warn_of_missing_offsets(self.before.assigned - {where, *self.before.offsets})
         outcome = await self._confirm(where, offset + 1)
 
         if self.as_json:
@@ -251,7 +259,7 @@ class Skip:
 
         topics = {known.topic for known in (*self.before.offsets, *self.before.assigned)}
         if topics and where.topic not in topics:
-            tell(f"Group {self.group} has only read {listed(topics)} so far, not {where.topic}.", err=True)
+            self.doubts.add(f"group {self.group} has only read {listed(topics)} so far, not {where.topic}")
         return where
 
     async def _can_reset_live(self) -> bool:

@@ -24,6 +24,7 @@ class TopicReaders:
         self._admin = admin
         self._by_topic: dict[str, Readers] | None = None
         self.share_groups: set[str] = set()
+        self.stopped_groups: set[str] = set()
 
     async def tell(self, topic: str) -> None:
         """Print the groups that have offsets in a topic, as far as the user may see them."""
@@ -47,13 +48,15 @@ class TopicReaders:
         from walrusmq.cli.shown_listings import list_to_show
         from walrusmq.client.admin import listings
 
-        protocols = listings.group_protocols((await list_to_show(self._admin, listings.GROUPS)).entries)
+        entries = (await list_to_show(self._admin, listings.GROUPS)).entries
+        protocols = listings.group_protocols(entries)
         shared = [name for name, protocol in protocols.items() if protocol == SHARE]
         others = [name for name, protocol in protocols.items() if protocol != SHARE]
         positions = await offsets_of_groups(self._admin.share_group_offsets, shared)
         offsets = await offsets_of_groups(self._admin.group_offsets, others)
 
         self.share_groups = set(shared)
+        self.stopped_groups = {name for name, state in listings.group_states(entries).items() if state == "Empty"}
         for name, found in positions.items():
             offsets[name] = {where: each.start_offset or 0 for where, each in (found or {}).items()}
 

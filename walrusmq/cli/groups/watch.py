@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import listed, tell
+from walrusmq.cli.parsing.commands import Failed, listed, tell
+from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
@@ -98,7 +99,7 @@ async def watch(admin: Admin, name: str, until: Callable[[Progress], bool], wait
 async def report_return(
     admin: Admin, name: str, members: int, offsets: Mapping[TopicPartition, int], wait_s: int
 ) -> None:
-    """Wait for the members that a live reset has removed, and say whether the new offsets hold."""
+    """Wait for the members that a live reset has removed, and raise Failed unless the new offsets hold."""
 
     def are_back(progress: Progress) -> bool:
         return len(progress.members) >= members and bool(progress.assigned)
@@ -109,8 +110,8 @@ async def report_return(
         return
 
     if undone := progress.behind(offsets):
-        tell(undone_text(undone), err=True)
-    elif are_back(progress):
+        raise Failed(f"the reset was undone. {undone_text(undone)}")
+    if are_back(progress):
         tell(f"Group {name} has {counted(len(progress.members), 'member')} again.", err=True)
     else:
         back = sum(bool(member.partitions) for member in progress.members)
@@ -123,14 +124,18 @@ def undone_text(partitions: Collection[TopicPartition]) -> str:
     return f"A consumer has committed an older offset in {listed(partitions)}. Stop it, and set the offset again."
 
 
-def warn_of_missing_offsets(partitions: Collection[TopicPartition]) -> None:
-    """Name the partitions in which members that join again have no offset to continue at."""
-    if partitions:
-        names = listed(partitions)
-        tell(f"The group has no offset in {names}: there, its members begin anew at auto.offset.reset.", err=True)
+async def warn_of_missing_offsets(admin: Admin, partitions: Collection[TopicPartition], doubts: Doubts) -> None:
+    """Name the partitions that have records, but no offset at which members that join again could continue."""
+    from walrusmq.client.admin.offset_queries import find_bounds
+
+    if with_records := [where for where, offsets in (await find_bounds(admin, partitions)).items() if offsets]:
+        doubts.add(
+            f"the group has no offset in {listed(with_records)}. There, its members begin anew at auto.offset.reset, "
+            "and may skip records: first give it offsets there"
+        )
 
 
-async def warn_of_libraries(admin: Admin, members: Sequence[MemberDescription]) -> None:
+async def warn_of_libraries(admin: Admin, members: Sequence[MemberDescription], doubts: Doubts) -> None:
     """Name the members whose library can undo a live reset. The offsets alone don't show that for a move back."""
     try:
         connections = await admin.list_clients()
@@ -140,5 +145,4 @@ async def warn_of_libraries(admin: Admin, members: Sequence[MemberDescription]) 
 
     suspects = {client.client_id for client in connections if REPEATS_COMMITS in (client.library or "")}
     if names := listed(suspects & {member.client_id for member in members}):
-        advice = "To be sure, stop it and reset the group again"
-        tell(f"Client {names} uses @platformatic/kafka, which undoes a reset if it is busy. {advice}.", err=True)
+        doubts.add(f"client {names} uses @platformatic/kafka, which undoes a reset if it is busy: stop it first")

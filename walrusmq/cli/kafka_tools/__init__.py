@@ -1,4 +1,4 @@
-"""Kafka's everyday console tools, with the flags, standard output and exit codes of Kafka 4.4.
+"""Kafka's everyday console tools, with the flags and standard output of Kafka 4.4. Any failure exits with 1.
 
 Each tool has a module. ``flags`` reads a command line as Kafka does, ``clients`` connects, and ``java`` has the formats
 that Kafka's output inherits from Java.

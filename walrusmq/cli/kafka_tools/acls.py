@@ -11,7 +11,7 @@ from walrusmq.cli.kafka_tools.clients import connect_admin
 from walrusmq.cli.kafka_tools.flags import Flags, Refused, tool
 from walrusmq.cli.kafka_tools.java import ToolError, explain, format_exception, print_line
 from walrusmq.cli.output.terminal import at_stop_signals, interrupt
-from walrusmq.cli.parsing.commands import Failed
+from walrusmq.cli.parsing.commands import Failed, can_ask
 from walrusmq.client.errors import ClientError
 from walrusmq.protocol.acls import CLUSTER_NAME, Acl, AclFilter, Operation, PatternType, Permission, ResourceType
 
@@ -169,11 +169,13 @@ async def _remove(admin: Admin, flags: Flags) -> None:
 
         if is_forced or _confirm(f"Are you sure you want to {what} resource filter `{resource}`? (y/n)"):
             await admin.delete_acls(filters)
+        else:
+            flags.has_failed = True
 
 
 def _confirm(question: str) -> bool:
     print_line(question)
-    if sys.stdin is None or not sys.stdin.isatty():
+    if not can_ask():
         raise ToolError("can't ask you to confirm, since the input isn't a terminal: add --force")
 
     with at_stop_signals(interrupt):  # reading blocks the event loop

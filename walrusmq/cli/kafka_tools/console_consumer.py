@@ -76,7 +76,7 @@ POLL_S = 0.25
 async def kafka_console_consumer(flags: Flags) -> None:
     """Print the records of topics, as Kafka's tool does.
 
-    Like that tool, it exits with 0 after a timeout, or if the cluster refuses.
+    Like that tool, it exits with 0 after --timeout-ms. Unlike it, it exits with 1 if the cluster refuses.
     """
     flags.require("--bootstrap-server")
     flags.choose("--topic", "--include")
@@ -93,6 +93,7 @@ async def kafka_console_consumer(flags: Flags) -> None:
         await run.print_records()
     except ClientError as error:
         warn(explain(error))
+        flags.has_failed = True
     except TimeoutError:
         warn(f"no record has arrived within --timeout-ms [{ERRORS_PACKAGE}.TimeoutException]")
     except BrokenPipeError:

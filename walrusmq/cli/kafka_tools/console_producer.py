@@ -27,7 +27,7 @@ FLAGS = {
     "--reader-property NAME=VALUE": "How to read lines, such as parse.key=true or key.separator=:.",
     "--reader-config FILE": "A file with such properties.",
     "--command-property NAME=VALUE": "A property of the producer, such as acks=1.",
-    "--sync": "Wait for each record, and exit with 1 if one fails.",
+    "--sync": "Wait for each record, and stop at the first that fails.",
     "--compression-codec [NAME]": "none (the default), gzip (without a name), snappy, lz4 or zstd.",
     "--request-required-acks ACKS": "all (the default), -1, 1 or 0.",
     "--batch-size BYTES": "The size of a batch. Default: 16384.",
@@ -97,7 +97,7 @@ class Partitioner:
 async def kafka_console_producer(flags: Flags) -> None:
     """Send each line of standard input as a record, as Kafka's tool does.
 
-    Like that tool, it exits with 0 even if records fail, unless you add --sync.
+    Unlike that tool, it exits with 1 unless all records are stored.
     """
     flags.require("--bootstrap-server", "--topic")
     for flag in ("--command-property", "--command-config", "--reader-property"):
@@ -124,13 +124,15 @@ async def kafka_console_producer(flags: Flags) -> None:
     try:
         producer = await wait_for_broker(lambda: _start(servers, settings), block_s)
         try:
-            await _send_lines(producer, topic, parser, partitioner, block_s, most_bytes, is_sync=is_sync)
+            left_out = await _send_lines(producer, topic, parser, partitioner, block_s, most_bytes, is_sync=is_sync)
         finally:
             await producer.close()
     except ClientError as error:
         if is_sync:
             raise
-        warn(f"not all records were stored: {explain(error)}")
+        raise Failed(f"not all records were stored: {explain(error)}") from None
+
+    flags.has_failed = bool(left_out)
 
 
 def _read_number(flags: Flags, flag: str, properties: Properties, name: str, default: int) -> int:
@@ -205,9 +207,13 @@ async def _send_lines(
     most_bytes: int,
     *,
     is_sync: bool,
-) -> None:
-    """Send all lines. The producer logs each record that fails, and raises the first error when it is closed."""
+) -> int:
+    """Send all lines, and count those that are too large.
+
+    The producer logs each record that fails, and raises the first error when it is closed.
+    """
     number = 0
+    left_out = 0
     async for line in _read_lines():
         number += 1
         try:
@@ -221,6 +227,7 @@ async def _send_lines(
             if is_sync:
                 raise Failed(problem)
             warn(problem)
+            left_out += 1
             continue
 
         leaders = (await producer._cluster.topic(topic, block_s, create=True)).leaders
@@ -229,6 +236,8 @@ async def _send_lines(
         if is_sync:
             await producer.flush()
             await delivery
+
+    return left_out
 
 
 async def _read_lines() -> AsyncIterator[bytes]:

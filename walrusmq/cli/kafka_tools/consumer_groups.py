@@ -43,6 +43,7 @@ FLAGS = {
     "--verbose": "Describe more.",
     **SCENARIOS,
     "--execute": "Carry out the reset.",
+    "--yes": "Carry it out even if an offset or a time beyond the end skips records. Kafka's tool lacks this flag.",
     "--dry-run": "Only show the reset. This is the default.",
     "--export": "Show the reset as CSV, for --from-file.",
     "--timeout MS": "How long to wait for the cluster. Default: 30000.",
@@ -59,7 +60,7 @@ IS_UPGRADED = {0: "false", 1: "true"}
 async def kafka_consumer_groups(flags: Flags) -> None:
     """List, describe, reset or delete consumer groups, as Kafka's tool does.
 
-    Like that tool, it exits with 0 if the cluster refuses or can't be reached.
+    Unlike that tool, it exits with 1 if the cluster refuses or can't be reached.
     """
     actions = {
         "--list": _list,
@@ -92,6 +93,8 @@ def _check_usage(flags: Flags, action: str) -> None:
     flags.forbid_with("--group", "--all-groups", "--list")
     flags.forbid_with("--topic", "--list", "--describe", "--delete")
     flags.forbid_with("--dry-run", "--execute", "--delete", "--delete-offsets")  # Kafka would delete all the same
+
+    flags.forbid_with("--from-file", "--topic")  # Kafka would reset all topics of the file
 
     if action == "--delete-offsets":
         flags.require("--group", "--topic")
@@ -296,6 +299,7 @@ async def _delete(admin: Admin, flags: Flags) -> None:
         print_line(f"Deletion of requested consumer groups ({deleted}) was successful.")
         return
 
+    flags.has_failed = True
     print_error("Deletion of some consumer groups failed:")
     for name in in_map_order(refusals):
         print_line(f"* Group '{name}' could not be deleted due to: {format_exception(refusals[name])}")
@@ -329,6 +333,8 @@ async def _delete_offsets(admin: Admin, flags: Flags) -> None:
             print_line(f"Request succeeded for deleting offsets from group {group}.")
 
     refusals |= unknown
+    flags.has_failed = bool(refusals)
+
     rows: list[dict[str, object]] = []
     for where in sorted({*partitions, *unknown}, key=lambda where: f"{where.topic}{where.partition}"):
         status = f"Error: {format_exception(refusals[where])}" if where in refusals else "Successful"

@@ -12,7 +12,8 @@ from typing import Any
 import click
 
 from walrusmq import __version__
-from walrusmq.cli.parsing.commands import Command, tell
+from walrusmq.cli import FAILED
+from walrusmq.cli.parsing.commands import Command, by_name, tell
 from walrusmq.runtime.text.properties import entries, unescaped
 from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, read_text, unquoted
 
@@ -26,6 +27,8 @@ COMMON_FLAGS = {
 }
 #: Flags that reach Kafka without going through a broker.
 NOT_THROUGH_BROKERS = ("--zookeeper", "--authorizer", "--authorizer-properties", "--bootstrap-controller")
+#: A line with one of these changes something, so it may have no word that Kafka would skip.
+CHANGING_FLAGS = ("--create", "--alter", "--delete", "--execute", "--delete-offsets", "--add", "--remove")
 #: Web pages often turn the start of a flag into a typographic dash.
 DASHES = ("-", "\N{EN DASH}", "\N{EM DASH}")
 
@@ -44,7 +47,7 @@ class Flags:
 
     def __init__(self, given: Sequence[tuple[str, str]], spellings: Mapping[str, list[str]]) -> None:
         self.has_failed = False
-        """Set by a tool that exits with 0 after a failure. It may not have got to all its flags."""
+        """Set by a tool that has reported a failure in Kafka's words. It then exits with 1."""
         self._given = given
         self._spellings = spellings
         self._unused = dict.fromkeys(flag for flag, _ in given)
@@ -67,14 +70,6 @@ class Flags:
         if others:
             raise Refused(f"{others[0]} can't be used with {first}")
         return first
-
-    def keep_last(self, *flags: str) -> None:
-        """Let the last value of each of these flags count, with a warning if that drops another."""
-        for flag in flags:
-            pairs = [pair for pair in self._given if pair[0] == flag]
-            if len(set(pairs)) > 1:
-                warn(f"{flag} is given more than once, and only the last one has an effect")
-            self._given = [pair for pair in self._given if pair[0] != flag] + pairs[-1:]
 
     def in_order(self, *flags: str) -> list[tuple[str, str]]:
         """Each occurrence of these flags, with its value."""
@@ -111,7 +106,7 @@ class Flags:
         """The properties from a file, overridden by ``name=value`` flags."""
         path = self.path(file_flag)
         from_file = {} if path is None else {name: unescaped(text) for _, name, text in read_entries(path)}
-        return from_file | dict(text.partition("=")[::2] for text in self.texts(pair_flag))
+        return from_file | by_name(pair_flag, (text.partition("=")[::2] for text in self.texts(pair_flag)))
 
     def choose(self, *flags: str) -> str:
         """The one of these flags that was given."""
@@ -162,7 +157,12 @@ class Tool(Command):
 
         given = []
         spellings: dict[str, list[str]] = {}
+        strays = []
         for spelling, value in self._split(ctx, args):
+            if not spelling:
+                strays.append(value)
+                continue
+
             flag = self._aliases.get(spelling, spelling)
             if spelling not in spellings.setdefault(flag, []):
                 spellings[flag].append(spelling)
@@ -173,19 +173,25 @@ class Tool(Command):
             tell(KAFKA_VERSION)
             ctx.exit()
 
+        is_changing = self.name == "kafka-console-producer" or not spellings.keys().isdisjoint(CHANGING_FLAGS)
+        for word in strays:  # Kafka skips them, and scripts have them: `--if-not-exists true`
+            if is_changing and word.lower() != "true":
+                raise Refused(f"{word!r} belongs to no flag: put its flag before it, or leave it out", ctx)
+            tell(f"{ctx.command_path}: {word!r} belongs to no flag, and has no effect", err=True)
+
         ctx.params = {"flags": Flags(given, spellings)}
         return []
 
     def _split(self, ctx: click.Context, args: list[str]) -> Iterator[tuple[str, str]]:
-        """Yield each flag with its value. The value is empty if there is none."""
+        """Yield each flag with its value. The value is empty if there is none, and so is a stray word's flag."""
         words = args[::-1]
         while words:
             word = words.pop()
             if word == "--" and not words:
                 continue
-            if not word.startswith(DASHES):  # Kafka skips such words, and scripts have them: `--from-beginning true`
+            if not word.startswith(DASHES):
                 if word.strip():
-                    tell(f"{ctx.command_path}: {word!r} belongs to no flag, and has no effect", err=True)
+                    yield "", word
                 continue
 
             spelling, equals, value = word.partition("=")
@@ -227,7 +233,9 @@ class Tool(Command):
             raise Refused(error.format_message(), ctx) from None
 
         flags: Flags = ctx.params["flags"]
-        if flags.unused and not flags.has_failed:
+        if flags.has_failed:  # it may not have got to all its flags
+            return FAILED
+        if flags.unused:
             warn(f"these flags had no effect: {', '.join(flags.unused)}")
         return code
 

@@ -79,8 +79,10 @@ async def kafka_get_offsets(flags: Flags) -> None:
             raise Failed("no partition matches")
         offsets = await _find_offsets(admin, leaders, timestamp)
 
+    flags.has_failed = len(offsets) < len(leaders)
     for where in sorted(offsets, key=lambda where: f"{where.topic}-{where.partition}"):
-        print_line(f"{where.topic}:{where.partition}:{offsets[where]}")
+        if offsets[where] >= 0:
+            print_line(f"{where.topic}:{where.partition}:{offsets[where]}")
 
 
 def _parse_rules(flags: Flags) -> list[Rule]:
@@ -103,7 +105,7 @@ def _parse_rule(text: str) -> Rule:
 
 
 async def _find_offsets(admin: Admin, leaders: dict[TopicPartition, int], timestamp: int) -> dict[TopicPartition, int]:
-    """The offsets that the leaders know. `Admin.find_offsets` would give the end where there is no such offset."""
+    """The answers of the leaders. -1 means that there is no such offset, where `Admin.find_offsets` gives the end."""
     by_leader = defaultdict(list)
     for where, leader in leaders.items():
         by_leader[leader].append(where)
@@ -121,13 +123,13 @@ async def _find_offsets(admin: Admin, leaders: dict[TopicPartition, int], timest
             for result in topic.partitions:
                 where = TopicPartition(topic.name, result.partition_index)
                 offset = await _ask_again(admin, where, timestamp) if result.error_code else result.offset
-                if offset >= 0:
+                if offset is not None:
                     offsets[where] = offset
     return offsets
 
 
-async def _ask_again(admin: Admin, where: TopicPartition, timestamp: int) -> int:
-    """Ask for one partition, whose leader may be moving. Returns -1 if there is no offset, or after a warning."""
+async def _ask_again(admin: Admin, where: TopicPartition, timestamp: int) -> int | None:
+    """Ask for one partition, whose leader may be moving. Returns None after a warning."""
     asked = ListOffsetsPartition(partition_index=where.partition, timestamp=timestamp)
     request = ListOffsetsRequest(replica_id=CONSUMER, topics=[ListOffsetsTopic(name=where.topic, partitions=[asked])])
     try:
@@ -137,5 +139,5 @@ async def _ask_again(admin: Admin, where: TopicPartition, timestamp: int) -> int
             raise BrokerError(result.error_code, "finding its offset")
     except BrokerError as error:
         warn(f"skipping {where}: {explain(error)}")
-        return -1
+        return None
     return int(result.offset)

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.cli.kafka_tools.clients import ask
 from walrusmq.cli.kafka_tools.flags import MAX_LONG, Flags, Refused, parse_number, warn
 from walrusmq.cli.kafka_tools.java import ToolError, format_exception, in_map_order, print_line
+from walrusmq.cli.parsing.commands import listed
+from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.committed import by_topic
@@ -96,10 +98,16 @@ async def reset_groups(admin: Admin, flags: Flags, groups: list[str]) -> None:
     if not is_executed and not flags.has("--dry-run"):
         warn("nothing is changed without --execute")
 
+    doubts = Doubts(yes=flags.has("--yes"))
     plans: dict[str, Offsets] = {}
     for group in in_map_order(groups):
-        plans[group] = await _plan(admin, flags, group, scenario) if await _is_inactive(admin, group) else {}
-        if is_executed and plans[group]:
+        is_inactive = await _is_inactive(admin, group)
+        flags.has_failed |= not is_inactive
+        plans[group] = await _plan(admin, flags, group, scenario, doubts) if is_inactive else {}
+
+    if is_executed:
+        doubts.settle("Reset the offsets anyway?")
+        for group in filter(plans.get, plans):
             await admin.reset_group(group, plans[group])
 
     rows = [(group, *where, plan[where]) for group, plan in plans.items() for where in in_map_order(plan)]
@@ -131,18 +139,29 @@ async def _is_inactive(admin: Admin, group: str) -> bool:
     return state == "Empty"
 
 
-async def _plan(admin: Admin, flags: Flags, group: str, scenario: str) -> Offsets:
+async def _plan(admin: Admin, flags: Flags, group: str, scenario: str, doubts: Doubts) -> Offsets:
     """The new offsets of a group."""
     if scenario == "--from-file":
-        return await _clamp(admin, _read_plan(flags, group))
+        wanted = _read_plan(flags, group)
+        offsets = await _clamp(admin, wanted)
+        await _warn_of_skips(admin, group, {where: at for where, at in offsets.items() if at < wanted[where]}, doubts)
+        return offsets
 
     partitions = await _select_partitions(admin, flags, group)
     if scenario in ("--to-earliest", "--to-latest"):
         return await _find_offsets(admin, partitions, scenario.removeprefix("--to-"))
+
     if scenario in ("--to-datetime", "--by-duration"):
-        return await _find_at_time(admin, partitions, _parse_time_ms(scenario, flags.text(scenario) or ""))
+        time_ms = _parse_time_ms(scenario, flags.text(scenario) or "")
+        offsets = await _find_at_time(admin, partitions, time_ms)
+        await _warn_of_skips(admin, group, offsets if time_ms >= clocks.wall_ms() + 1000 else {}, doubts)
+        return offsets
+
     if scenario == "--to-offset":
-        return await _clamp(admin, dict.fromkeys(partitions, flags.number(scenario, -MAX_LONG, MAX_LONG) or 0))
+        number = flags.number(scenario, -MAX_LONG, MAX_LONG) or 0
+        offsets = await _clamp(admin, dict.fromkeys(partitions, number))
+        await _warn_of_skips(admin, group, offsets if number > max(offsets.values(), default=0) else {}, doubts)
+        return offsets
 
     committed = await admin.group_offsets(group)
     missing = [where for where in partitions if where not in committed]
@@ -154,6 +173,20 @@ async def _plan(admin: Admin, flags: Flags, group: str, scenario: str) -> Offset
         raise Refused(f"{missing[0]} can't be shifted, since group {group} has no offset for it")
     shift = flags.number(scenario, -MAX_LONG, MAX_LONG) or 0
     return await _clamp(admin, {where: committed[where] + shift for where in partitions})
+
+
+async def _warn_of_skips(admin: Admin, group: str, ends: Offsets, doubts: Doubts) -> None:
+    """``ends`` has the partitions whose end stands in for a place beyond it."""
+    if not ends:
+        return
+
+    committed = await admin.group_offsets(group)
+    firsts = await _find_offsets(admin, ends, "earliest")
+    if skipped := [where for where, end in ends.items() if end > max(committed.get(where, 0), firsts[where])]:
+        doubts.add(
+            f"the place is beyond the end of {listed(skipped)}, so group {group} skips all unread records there: "
+            "use --to-latest for that"
+        )
 
 
 async def _select_partitions(admin: Admin, flags: Flags, group: str) -> list[TopicPartition]:
@@ -240,5 +273,6 @@ def _read_plan(flags: Flags, group: str) -> Offsets:
             plan[TopicPartition(cells[1], int(cells[2]))] = int(cells[3])
 
     if not plan:
+        flags.has_failed = True
         print_error(f"No reset plan for group {group} found.")
     return plan

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 import os
 import struct
 from collections.abc import Callable, Mapping
@@ -36,12 +37,17 @@ FORMATTER_DEFAULTS = {
     "null.literal": "null",
 }
 SERIALIZATION = "org.apache.kafka.common.serialization."
+TYPO_LIKENESS = 0.9
+"""A file may serve several tools, so only a name that just misses one of ours is refused."""
 FLOAT_DIGITS = 9
 """This many digits tell all 32-bit floats apart."""
 
 
 def _with_defaults(properties: Mapping[str, str], defaults: Mapping[str, str], *others: str) -> dict[str, str]:
     if unknown := [name for name in properties if name not in defaults and name not in others]:
+        for name in unknown:
+            for meant in difflib.get_close_matches(name, defaults, n=1, cutoff=TYPO_LIKENESS):
+                raise Refused(f"there is no property {name}: did you mean {meant}?")
         warn(f"these properties have no effect here: {', '.join(unknown)}")
     return {**defaults, **properties}
 

@@ -17,7 +17,7 @@ from walrusmq.cli.kafka_tools.java import (
     in_map_order,
     print_line,
 )
-from walrusmq.cli.parsing.commands import Failed
+from walrusmq.cli.parsing.commands import Failed, by_name
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.protocol.error_codes import ErrorCode
 
@@ -67,10 +67,6 @@ ACTIONS_OF = {
     "--exclude-internal": ("--list", "--describe"),
     **dict.fromkeys((*REPORTS, "--topics-with-overrides"), ("--describe",)),
 }
-#: WalrusMQ 0.7.0 took these flags with each of these actions, and the last of several values. Kafka's tool is stricter.
-LENIENT_ACTIONS = ("--list", "--create", "--describe")
-LENIENT_FLAGS = ("--partitions", "--replication-factor", "--config", "--if-not-exists", "--exclude-internal")
-SINGLE_FLAGS = ("--bootstrap-server", "--topic", "--partitions", "--replication-factor", *SECURITY_OPTIONS)
 COLLISION_WARNING = (
     "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. "
     "To avoid issues it is best to use either, but not both."
@@ -88,8 +84,6 @@ async def kafka_topics(flags: Flags) -> None:
     actions = {"--list": _list, "--create": _create, "--describe": _describe, "--alter": _alter, "--delete": _delete}
     action = flags.choose(*actions)
     _check_usage(flags, action)
-    if action in LENIENT_ACTIONS:
-        flags.keep_last(*SINGLE_FLAGS)
 
     try:
         async with connect_admin(flags, LOGIN_FLAGS) as admin:
@@ -103,9 +97,9 @@ def _check_usage(flags: Flags, action: str) -> None:
     if action == "--alter" and "--config" in flags:
         raise Refused("--config can't be used with --alter: change settings with kafka-configs")
     for flag, actions in ACTIONS_OF.items():
-        if action not in LENIENT_ACTIONS or flag not in LENIENT_FLAGS:
-            flags.allow_only_with(flag, *actions)
+        flags.allow_only_with(flag, *actions)
 
+    flags.forbid_with("--topic-id", "--create", "--alter", "--delete")
     flags.forbid_with("--topics-with-overrides", *REPORTS)
     flags.allow_only_with("--if-exists", "--topic", "--topic-id")
     if action == "--create":
@@ -192,7 +186,7 @@ def _parse_configs(texts: list[str]) -> dict[str, str]:
         raise ToolError(
             'requirement failed: Invalid topic config: all configs to be added must be in the format "key=val".'
         )
-    return {name: _to_plain_value(name, value) for name, value in pairs}
+    return by_name("--config", ((name, _to_plain_value(name, value)) for name, value in pairs))
 
 
 def _to_plain_value(name: str, text: str) -> str:

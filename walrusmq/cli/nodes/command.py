@@ -11,10 +11,10 @@ import click
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_cluster, walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
-from walrusmq.cli.parsing.commands import Failed, Group, confirm_if_attended, json_option, show_result, tell, was_typed
+from walrusmq.cli.parsing.commands import Failed, Group, json_option, show_result, tell
+from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.client.network.servers import Servers
-from walrusmq.findings.cluster import UP, replicas_warning
-from walrusmq.findings.placement import removal_warning
+from walrusmq.findings.cluster import UP
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
@@ -27,9 +27,6 @@ RESPONSE_TIMEOUT_MS = 45_000
 RETRY_S = 1.0
 """How often to ask for the progress of a removal."""
 VERSION = 0
-DELETING_SETTINGS = ("log.retention.ms", "log.retention.bytes", "log.cleanup.policy")
-ANSWER_S = 30
-"""How long a removal waits for an answer. Under ``docker exec -it`` or ``ssh -t``, a script looks like a person."""
 SET_EXAMPLES = """
     walrusmq node set slow.request.ms 100
     walrusmq node set log.retention.ms 7d
@@ -37,9 +34,10 @@ SET_EXAMPLES = """
 """
 
 
-def _node_ids(_: click.Context, __: click.Parameter, text: str | None) -> list[int] | None:
+def _node_ids(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> list[int] | None:
+    text = ",".join(texts)
     try:
-        return None if text is None else [int(word) for word in text.split(",")]
+        return [int(word) for word in text.split(",")] if texts else None
     except ValueError:
         raise click.BadParameter(f"{text!r} isn't a list of node ids like 2,3") from None
 
@@ -83,9 +81,10 @@ async def get(names: tuple[str, ...], shows_defaults: bool, as_json: bool, boots
 @click.argument("setting", callback=_no_option)
 @click.argument("value", required=False, callback=_no_option)
 @click.option("--reset", is_flag=True, help="Go back to what the nodes were started with, even if they are down.")
+@yes_option("Change the setting in spite of warnings, as of records that it deletes.")
 @json_option
 @destructive_bootstrap_option
-async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: Servers) -> None:
+async def set_(setting: str, value: str | None, reset: bool, yes: bool, as_json: bool, bootstrap: Servers) -> None:
     """Change a setting of all nodes while they run.
 
     The change survives restarts. Some settings can only be given when a node starts, and are refused here.
@@ -93,7 +92,7 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     from walrusmq.broker.settings.sources import is_secret_name
     from walrusmq.broker.settings.value_types import HIDDEN
     from walrusmq.cli.nodes.drain import change_settings
-    from walrusmq.cli.nodes.settings import warn_of_reset
+    from walrusmq.cli.nodes.setting_changes import warn_of_change
     from walrusmq.cli.topics.command import plain_value
     from walrusmq.client.admin.admin import Admin
 
@@ -104,14 +103,12 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     value = None if value is None else plain_value(setting, value)
     async with Admin(bootstrap) as admin:
         await walrusmq_nodes(admin)
-        if reset and await warn_of_reset(admin, setting) and not as_json and was_typed():
-            confirm_if_attended(f"Reset {setting} anyway?", ANSWER_S)
+        doubts = Doubts(yes=yes)
+        await warn_of_change(admin, setting, value, doubts)
+        doubts.settle(f"{'Reset' if reset else 'Set'} {setting} anyway?")
         await change_settings(None, {setting: value}, admin)
     value = HIDDEN if value is not None and is_secret_name(setting) else value
     show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
-
-    if setting in DELETING_SETTINGS:
-        tell("This also decides which records existing topics delete, unless they have their own setting.", err=True)
 
 
 @node.command("drain")
@@ -145,9 +142,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 @click.option(
     "--lose-records", is_flag=True, help="Remove a dead node even if it has the only replica of some records."
 )
-@click.option(
-    "--yes", "--force", "yes", is_flag=True, help="Don't ask if topics would lose replicas. Silence means yes."
-)
+@click.option("-y", "--yes", "--force", "yes", is_flag=True, help="Remove the node in spite of warnings.")
 @json_option
 @destructive_bootstrap_option
 async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, bootstrap: Servers) -> None:
@@ -155,14 +150,15 @@ async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, boo
 
     Its id isn't used again. A live node first copies its data to the others, and stops by itself. Interrupt this
     command to keep the node. A dead node is removed if the others have copies of its records.
+
+    A removal needs a confirmation if it leaves fewer nodes than a stated min.insync.replicas or replication factor.
     """
     from walrusmq.client.admin.admin import Admin
 
     request = UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records)
-    may_ask = not (yes or as_json) and was_typed()
     try:
         async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
-            await remove_node(request, admin, as_json=as_json, may_ask=may_ask)
+            await remove_node(request, admin, Doubts(yes=yes), as_json=as_json)
     except asyncio.CancelledError:  # by a signal
         click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
         raise
@@ -172,7 +168,9 @@ async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, boo
 
 
 @node.command("recover")
-@click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost.")
+@click.option(
+    "--lost", multiple=True, callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost."
+)
 @click.option(
     "--moved",
     is_flag=True,
@@ -180,7 +178,7 @@ async def remove(node_id: int, lose_records: bool, yes: bool, as_json: bool, boo
 )
 @click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
 @click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
-@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
+@yes_option("Don't ask for confirmation.")
 @json_option
 def recover(
     lost: list[int] | None, moved: bool, data_dir: str | None, config: str | None, yes: bool, as_json: bool
@@ -195,8 +193,10 @@ def recover(
     return recover(data_dir, config, lost, is_moved=moved, is_sure=yes, as_json=as_json)
 
 
-async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool, may_ask: bool = False) -> None:
-    """Ask until the node is removed, and show the progress. Raises Failed."""
+async def remove_node(request: UnregisterBrokerRequest, admin: Admin, doubts: Doubts, *, as_json: bool) -> None:
+    """Ask until the node is removed, and show the progress. Raises Failed or Abort."""
+    from walrusmq.cli.nodes.removals import warn_of_removal
+
     node_id = request.broker_id
     question = DescribeClusterRequest(include_details=True, include_copies=True, removed_nodes=[node_id])
     cluster = await walrusmq_cluster(admin, request=question)
@@ -204,14 +204,8 @@ async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
 
-    for effect in cluster.removal_effects:
-        tell(f"warning: {effect.what}: {effect.advice}", err=True)
-    if caution := removal_warning(nodes[node_id], nodes.values()):
-        tell(f"warning: {caution}", err=True)
-    if caution := replicas_warning(nodes[node_id], cluster):
-        tell(f"warning: {caution}", err=True)
-        if may_ask:
-            confirm_if_attended(f"Remove node {node_id} anyway?", ANSWER_S)
+    await warn_of_removal(admin, nodes[node_id], cluster, doubts)
+    doubts.settle(f"Remove node {node_id} anyway?")
 
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
     reported = ""

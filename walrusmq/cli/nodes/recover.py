@@ -10,8 +10,7 @@ import click
 from walrusmq.broker.cluster.lost_majority import UNUSABLE, Loss, StoppedMember
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
-from walrusmq.cli import FAILED
-from walrusmq.cli.parsing.commands import Failed, show_result
+from walrusmq.cli.parsing.commands import Failed, confirm, show_result
 from walrusmq.runtime.text.plurals import counted
 
 MAX_TOPICS_SHOWN = 10
@@ -32,8 +31,6 @@ def recover(
     as_json: bool,
 ) -> int:
     """Show the node's log position. With ``lost``, ask for confirmation and drop those nodes."""
-    if as_json and lost is not None and not is_sure:
-        raise click.UsageError("--json can't ask you to confirm: add --yes")
     if is_moved and lost is not None:
         raise click.UsageError("give either --lost or --moved")
 
@@ -79,9 +76,8 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
 
     loss = member.without(lost)
     click.echo(_warnings(member, loss), err=as_json)
-    if not is_sure and not _agrees(f"Recover node {member.node_id} without {_join_ids(loss.lost)}? [y/N] "):
-        click.echo("Nothing was changed.")
-        return FAILED
+    if not is_sure:
+        confirm(f"Recover node {member.node_id} without {_join_ids(loss.lost)}?")
 
     member.recover(loss)
     show_result(as_json, result, f"Node {member.node_id} is now the only voter. Start it with `walrusmq serve`.")
@@ -114,15 +110,6 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
 
     lines += [f"- Settings: {effect.what}: {effect.advice}." for effect in loss.setting_effects]
     return "\n".join([*lines, ""])
-
-
-def _agrees(question: str) -> bool:
-    """Ask the user for confirmation."""
-    try:
-        return input(question).strip().lower() in ("y", "yes")
-    except EOFError:
-        click.echo("Can't ask you to confirm, since the input has ended. Add --yes.")
-        return False
 
 
 def _join_ids(node_ids: Collection[int]) -> str:

@@ -69,17 +69,6 @@ async def show_settings(admin: Admin, names: Sequence[str], *, shows_defaults: b
             tell(f"note: {note.what}: {note.advice}", err=True)
 
 
-async def warn_of_reset(admin: Admin, name: str) -> bool:
-    """Say if resetting this setting brings back a value that no running node has. Returns whether it does."""
-    cluster = await walrusmq_cluster(
-        admin, request=DescribeClusterRequest(include_details=True, explains_settings=True)
-    )
-    notes = [note for note in cluster.unstated_values if f"a reset of {KAFKAS_NAMES.get(name, name)} " in note.what]
-    for note in notes:
-        tell(f"warning: {note.what}: {note.advice}", err=True)
-    return bool(notes)
-
-
 async def _collect(admin: Admin, nodes: Mapping[int, NodeDetails]) -> dict[str, Values]:
     reachable = {node.node_id for node in (await admin.describe_cluster()).nodes}
     answers = await asyncio.gather(*(_ask(admin, node, reachable) for node in nodes.values()))

@@ -9,10 +9,11 @@ if TYPE_CHECKING:
     from walrusmq.protocol.messages.describe_configs import DescribeConfigsResourceResult
 
 OF_TOPIC = "set for this topic"
+SET_FOR_ALL = "node set"
 OF_BROKER = "broker setting"
 """The node has started with the value, or takes it from its cluster."""
 DEFAULT = "default"
-SOURCES = {1: OF_TOPIC, 2: "set for this node", 3: "node set", 4: OF_BROKER, 5: DEFAULT}
+SOURCES = {1: OF_TOPIC, 2: "set for this node", 3: SET_FOR_ALL, 4: OF_BROKER, 5: DEFAULT}
 """By Kafka's numbers (KIP-226)."""
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import gc
 import inspect
 import os
 import signal
 import sys
-from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -22,7 +22,6 @@ from walrusmq.runtime.text.shell_commands import Word, aim
 from walrusmq.runtime.timing import clocks
 
 HELP_COLUMNS = 100
-MAX_ANSWER_BYTES = 1024
 ECHO_S = 1.0
 """A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
 CANCEL_AGAIN_S = 0.25
@@ -99,33 +98,34 @@ class Command(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
             if not ctx.resilient_parsing:
-                self._warn_of_slips(ctx, args)
+                self._refuse_slips(ctx, args)
             return super().parse_args(ctx, args)
         except click.UsageError as error:
             error.ctx = error.ctx or ctx  # click omits the context for some errors
             raise
 
-    def _warn_of_slips(self, ctx: click.Context, words: list[str]) -> None:
-        """click takes ``-key`` for ``-k ey``, and the last of a repeated option. Scripts may rely on both."""
-        values, _, given = self.make_parser(ctx).parse_args(list(words))
+    def _refuse_slips(self, ctx: click.Context, words: list[str]) -> None:
+        """click would take ``-key`` for ``-k ey``, and only the last of a repeated option."""
+        parser = self.make_parser(ctx)
+        options = [option for option in self.get_params(ctx) if isinstance(option, click.Option) and not option.count]
+        for option in options:
+            collecting = copy.copy(option)
+            collecting.multiple = True
+            collecting.add_to_parser(parser, ctx)
 
-        for option, count in Counter(given).items():
-            if not isinstance(option, click.Option):
-                continue
+        given, _, _ = parser.parse_args(list(words))
+        for option in options:
+            values = given.get(option.name or "", ())
+            for value in values:
+                self._refuse_single_dash(f"{option.opts[0]}{value}", words)
+            if len(set(values)) > 1 and not option.multiple:
+                name = "/".join([max(option.opts, key=lambda name: name.startswith("--")), *option.secondary_opts])
+                raise click.UsageError(f"{name} is given {len(values)} times, but takes one value")
 
-            takes_one = option.secondary_opts or not (option.multiple or option.is_flag or option.count)
-            if count > 1 and takes_one:
-                name = next((name for name in option.opts if name.startswith("--")), option.opts[0])
-                tell(f"{ctx.command_path}: {name} is given {count} times, and only the last counts", err=True)
-
-            taken = values.get(option.name or "")
-            for value in taken if isinstance(taken, list) else [taken]:
-                self._warn_of_single_dash(ctx, f"{option.opts[0]}{value}", words)
-
-    def _warn_of_single_dash(self, ctx: click.Context, word: str, words: list[str]) -> None:
+    def _refuse_single_dash(self, word: str, words: list[str]) -> None:
         meant = f"-{word}".partition("=")[0]
         if word in words and any(meant in option.opts for option in self.params):
-            tell(f"{ctx.command_path}: {meant[1:]} is read as {word[:2]} with a value. Did you mean {meant}?", err=True)
+            raise click.UsageError(f"{meant[1:]} would be read as {word[:2]} with a value. Did you mean {meant}?")
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the function. It may be ``async``. SIGTERM and SIGHUP interrupt it as Ctrl-C does."""
@@ -222,57 +222,31 @@ def options_to_reach(context: click.Context | None) -> Sequence[Word]:
     return context.meta.get(REACH, ()) if context else ()
 
 
+def can_ask() -> bool:
+    """Whether an answer would come from a terminal."""
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
 def confirm(question: str) -> None:
-    """Raise Abort unless the user confirms. The question names the cluster."""
-    if sys.stdin is None or not sys.stdin.isatty():
+    """Return only after a yes. Raises Abort, or Failed without a terminal. The question names the cluster."""
+    if not can_ask():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
 
-    _name_cluster()
+    context = click.get_current_context(silent=True)
+    if context is not None and TARGET in context.meta:
+        tell(f"Cluster: {context.meta[TARGET]}", err=True)
+
     with at_stop_signals(interrupt):  # the prompt blocks the event loop
         click.confirm(printable(question), abort=True, err=True)
 
 
-def was_typed() -> bool:
-    """Whether a person may have started this command on a terminal.
-
-    A script inherits its user's terminal too. But only a typed command leads the terminal's foreground process group.
-    """
-    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
-        return False
-
-    try:
-        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpid()
-    except OSError:  # no shell controls this terminal
-        return True
-    except AttributeError:  # Windows has no process groups, so it could be a script
-        return False
-
-
-def confirm_if_attended(question: str, timeout_s: float) -> None:
-    """Like `confirm`, on a POSIX terminal. It returns if nobody answers in time, or if the input ends."""
-    import select
-
-    _name_cluster()
-    click.echo(
-        f"{printable(question)} Without an answer, it goes ahead in {timeout_s:g} s. [y/n]: ", nl=False, err=True
-    )
-    with at_stop_signals(interrupt):
-        try:
-            has_input, _, _ = select.select([sys.stdin], [], [], timeout_s)
-            answer = os.read(sys.stdin.fileno(), MAX_ANSWER_BYTES) if has_input else b""
-        except KeyboardInterrupt:
-            raise click.Abort from None
-
-    if not answer:
-        click.echo(err=True)
-    elif answer.strip().lower() not in (b"y", b"yes"):
-        raise click.Abort
-
-
-def _name_cluster() -> None:
-    context = click.get_current_context(silent=True)
-    if context is not None and TARGET in context.meta:
-        tell(f"Cluster: {context.meta[TARGET]}", err=True)
+def by_name(option: str, pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """The values of a repeated ``NAME=VALUE`` option. Raises UsageError if a name has two."""
+    values: dict[str, str] = {}
+    for name, value in pairs:
+        if values.setdefault(name, value) != value:
+            raise click.UsageError(f"{option} gives {name} two values")
+    return values
 
 
 def listed(things: Iterable[Any]) -> str:

@@ -12,8 +12,10 @@ import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.parsing.commands import Command, Failed, tell
+from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.cli.topics.command import delete_scratch
 from walrusmq.client.network.servers import Servers
+from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
@@ -33,6 +35,7 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: Serve
         return
     from walrusmq.cli.nodes.command import RESPONSE_TIMEOUT_MS, remove_node
     from walrusmq.cli.nodes.listing import walrusmq_nodes
+    from walrusmq.cli.nodes.removals import find_shortage
     from walrusmq.client.admin.admin import Admin
     from walrusmq.findings.cluster import UP
     from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
@@ -50,8 +53,13 @@ async def scale_down(stateful_set: str, wanted: int, pods: int, bootstrap: Serve
             staying = [node for node in nodes if node not in surplus]
             if not removed and (down := [node.host for node in staying if node.state not in UP]):
                 raise Failed(f"the pods that stay must be up before others are removed. Start {', '.join(down)}")
+            if not removed and (shortage := await find_shortage(admin, wanted)):
+                lower = command("topics alter", "TOPIC", "--config", f"min.insync.replicas={wanted}")
+                advice = f"keep a higher replicaCount, or first lower that setting, as with {lower}"
+                raise Failed(f"{shortage}. No pod is removed: {advice}")
+
             node = min(surplus, key=lambda node: node.state in UP)  # dead voters go first
-            await remove_node(UnregisterBrokerRequest(broker_id=node.node_id), admin, as_json=False)
+            await remove_node(UnregisterBrokerRequest(broker_id=node.node_id), admin, Doubts(yes=True), as_json=False)
             tell(f"node {node.node_id} ({node.host}) is removed")
             removed.add(node.node_id)
             asked = staying[0].node_id if staying else None  # not the removed node, which is stopping

@@ -95,10 +95,6 @@ class CellReader:
         self._warned: set[str] = set()
         self._used_formats = {RAW}
         self._has_used_zone = False
-        self._rounded = ""
-        """A cell that was let through only because a decimal comma was named."""
-        self._dated_time = ""
-        """A cell whose date is dropped, since its field takes a time of day."""
 
     def closing_notes(self) -> Iterator[str]:
         """What the user should know after the last row."""
@@ -107,10 +103,6 @@ class CellReader:
                 yield f"--date-format {pattern} had no effect: no cell of a date or time has that form."
         if self._zone is not None and not self._has_used_zone:
             yield "--time-zone had no effect: it is for cells without a zone, in a field that needs one."
-        if self._rounded:
-            yield f"Whole numbers such as {self._rounded} look rounded by a spreadsheet, and are sent as they are."
-        if self._dated_time:
-            yield f"Cells such as {shown(self._dated_time)} lose their date, since their field takes a time of day."
 
     def read(self, row: Mapping[str, str]) -> dict[str, object]:
         """Raises ValueError, which names the column."""
@@ -203,7 +195,8 @@ class CellReader:
             raise ValueError(f"has two meanings{self._advise(text)}, or --decimal '.' for {int(number)}")
 
         if has_comma and _ROUNDED.fullmatch(text):
-            self._rounded = text
+            advice = "export the column as text, or with all its digits"
+            self._warn_once("rounded", f"whole numbers such as {text} look rounded by a spreadsheet: {advice}")
         elif self._decimal is None and _ROUNDED.fullmatch(text):
             raise ValueError("looks rounded by a spreadsheet: if it is exact, add --decimal '.'")
         return int(number)
@@ -237,7 +230,8 @@ class CellReader:
             if is_iso and moment.utcoffset():
                 raise ValueError("has a time zone or a second time: to drop a zone, add a --date-format with %z")
             if moment.date().isoformat() not in NO_DATES:
-                self._dated_time = text
+                cause = "their field takes a time of day"
+                self._warn_once("dated", f"cells such as {shown(text)} lose their date, since {cause}")
             return moment.time().isoformat()
         raise ValueError("has a time of day, but the field takes only a date")
 

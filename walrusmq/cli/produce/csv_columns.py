@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections import Counter
 from collections.abc import Callable, Collection
@@ -15,6 +16,7 @@ MAX_NOTES = 10
 """How many made-up names are reported one by one."""
 MAX_MADE_UP_NAMES = 100_000
 """Far more than a spreadsheet has columns."""
+MADE_UP_NAME = re.compile(r"column_[0-9]+")
 
 Row = dict[str, str]
 
@@ -57,6 +59,9 @@ class Columns:
         self._rename()
         for names in (old_names, unrenamed, self._names):
             self._check_skipped(names)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._names
 
     def _check_skipped(self, names: list[str]) -> None:
         """Refuse a name that just misses its column, which would then be sent. ``names`` may be old ones."""

@@ -1,6 +1,6 @@
 """Compares what the options say about a table with what its file says. No I/O.
 
-The options win. Each check only warns, with the remedy, and is silent once a further option has confirmed the choice.
+Each check warns, with the remedy, and is silent once a further option has confirmed the choice.
 """
 
 from __future__ import annotations
@@ -28,6 +28,16 @@ def check_delimiter(given: str, lines: Lines, quoting: Quoting, note: Note, *, h
         advice = f"use --delimiter {other!r}, or add --header-line {lines[0][0]} if there is only one column"
         note(f"{finding}." if has_header_line else warning(f"{finding}: {advice}"))
         return
+
+
+def check_spaces(lines: Lines, quoting: Quoting, note: Note) -> None:
+    """Each line is one cell with the same number of words. A column of names is so too, but has no numbers."""
+    first, _ = lines[0]
+    finding = "line is sent as one cell. If spaces separate the columns, add --delimiter ' '"
+    if Sample(lines, " ", quoting).count_numbered(first) and not Sample(lines, ",", quoting).has_only_dates(first):
+        note(warning(f"each {finding}, and otherwise --delimiter ,"))
+    else:
+        note(f"Each {finding}.")
 
 
 def check_lines_above(line: int, names: Sequence[str], above: Sample, note: Note) -> None:

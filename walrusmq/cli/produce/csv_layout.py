@@ -22,6 +22,7 @@ _TOTAL = re.compile(r"(?:(?:grand |sub-?)?totals?|sum)\b:?", re.IGNORECASE)
 _PERIOD = re.compile(r"(?:1[89]|2[01])[0-9]{2}(?:[-/][0-9]{2}){0,2}")
 _WITH_COMMA = re.compile(r"-?[0-9]{1,30},[0-9]{1,30}")
 _WITH_POINT = re.compile(r"-?[0-9]{1,30}\.[0-9]{1,30}")
+_WITH_TIME = re.compile(r"[0-9]:[0-9]{2}")
 _QUOTED_WORDS = re.compile(r'"[^"]*+"(?> "[^"]*+")++\s*+')
 
 ENOUGH_ROWS = 4
@@ -105,6 +106,10 @@ class Sample:
         """Whether each row is one cell with the same number of words."""
         shapes = {(len(cells), len(cells[0].split())) for cells in self._texts.values()}
         return len(shapes) == 1 and all(width == 1 and words > 1 for width, words in shapes)
+
+    def has_only_dates(self, line: int) -> bool:
+        """Whether each row below this line begins with a date and a time, between which a space is usual."""
+        return all(_WITH_TIME.search(cells[0]) and is_data(cells[0]) for cells in self._rows_below(line))
 
     def may_have_row_names(self, line: int) -> bool:
         """Whether each row has one cell more than this line, and a first cell of its own. R writes tables so."""

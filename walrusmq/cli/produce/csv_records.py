@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import compress
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.produce.csv_cells import CellReader
-from walrusmq.cli.produce.csv_columns import Row, advise_on_names
+from walrusmq.cli.produce.csv_columns import MADE_UP_NAME, Row, advise_on_names, letters_of
+from walrusmq.cli.produce.notices import warning
 from walrusmq.cli.produce.record_dumps import BadRecord, missing_key
 from walrusmq.schemas.json_text import write_exactly
 
@@ -49,7 +50,6 @@ class RowConverter:
         self._shapes: dict[int, _Shape] = {}
         """By the number of cells."""
         self._has_advised = False
-        self._unseen_columns = set(syntax.skipped_columns)
 
         self._cells: CellReader | None = None
         if syntax.field_forms is not None:
@@ -83,14 +83,14 @@ class RowConverter:
 
     def closing_notes(self) -> Iterator[str]:
         """What the user should know after the last row."""
-        for name in sorted(self._unseen_columns):
-            yield f"--skip-column {name!r} had no effect: no row has that column."
         if self._cells is not None:
             yield from self._cells.closing_notes()
 
     def _add_shape(self, cells: list[str]) -> _Shape:
         names = list(self._table.columns.name_cells(cells))
-        self._unseen_columns.difference_update(names)
+        for name in self._syntax.skipped_columns if self._syntax.is_ragged else ():
+            if name not in self._table.columns and not MADE_UP_NAME.fullmatch(name):  # a later row may be wider
+                self._note(warning(f"there is no column {name!r} to skip, so the one that you mean may be sent"))
 
         if len(self._shapes) >= MAX_SHAPES:
             self._shapes.clear()
@@ -115,7 +115,17 @@ class RowConverter:
             sentences = (str(error).rstrip("."), advise_on_names(row, fields), skipping)
             raise BadRecord(". ".join(filter(None, sentences))) from None
 
-        if not self._has_advised and (advice := advise_on_names(row, fields)):  # a JSON Schema may allow any field
-            self._note(f"Some columns aren't in the schema, and are sent as text. {advice}.")
-        self._has_advised = True
+        if not self._has_advised:
+            self._has_advised = True
+            self._compare_names(row, fields)
         return value
+
+    def _compare_names(self, row: Row, fields: Collection[str]) -> None:
+        """A JSON Schema may allow any field, so a column that just misses its own would pass."""
+        unknown = {letters_of(name) for name in row if name not in fields}
+        finding = f"columns aren't in the schema, and are sent as text. {advise_on_names(row, fields)}"
+        unfilled = {letters_of(name) for name in fields if name not in row}
+        if unknown & unfilled:
+            self._note(warning(f"some {finding}"))
+        elif unknown and unfilled:
+            self._note(f"Some {finding}.")

@@ -22,7 +22,7 @@ from walrusmq.cli.produce.csv_layout import (
 )
 from walrusmq.cli.produce.notices import warning
 from walrusmq.runtime.text.plurals import counted
-from walrusmq.runtime.text.saved_text import UnreadableText
+from walrusmq.runtime.text.saved_text import UnreadableText, undecodable
 from walrusmq.schemas.json_text import shown
 
 SAMPLE_LINES = 30
@@ -115,8 +115,7 @@ class CsvReader:
         try:
             line = content.decode()
         except UnicodeDecodeError:
-            example = "latin-1" if "\ufffd" in content.decode("cp1252", "replace") else "cp1252"
-            raise UnreadableText(f"line {number} isn't UTF-8: name its encoding, as in --encoding {example}") from None
+            raise UnreadableText(f"line {number} {undecodable()}") from None
 
         if self._sample is None:
             return self._rows(number, line)
@@ -215,8 +214,8 @@ class CsvReader:
         self._delimiter = self._delimiter or find_delimiter(sample, self._quoting)
         self._open_splitter()
         self._start = Sample(sample, self._delimiter, self._quoting)
-        if self._start.may_be_split_at_spaces():
-            self._note("Each line is sent as one cell. If spaces separate the columns, add --delimiter ' '.")
+        if self._start.may_be_split_at_spaces() and not self._is_delimiter_given:
+            csv_conflicts.check_spaces(sample, self._quoting, self._note)
 
         skipped = dict(self._skipped)
         for number, line in sorted([*sample, *self._skipped]):

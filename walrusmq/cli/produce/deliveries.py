@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.parsing.commands import Failed, report
@@ -66,6 +66,10 @@ class Deliveries:
         """How many records are known to be stored."""
         self.problem: BaseException | None = None
         """The error of the first record that failed."""
+        self.has_more = True
+        """Whether some input hasn't been handed over yet."""
+        self._of_input = ""
+        self._later_inputs: Sequence[str] = ()
         self._producer = producer
         self._topic = topic
         self.unit = unit
@@ -81,6 +85,15 @@ class Deliveries:
     def has_gaps(self) -> bool:
         """Whether any record has failed, or was abandoned without an acknowledgement."""
         return bool(self._lost.count or self._unconfirmed.count)
+
+    async def begin_input(self, name: str, later: Sequence[str]) -> None:
+        """Wait for the records so far, since the numbers begin anew. Raises the error of one that failed."""
+        await self.finish()
+        self.check()
+
+        self._settled = 0
+        self._of_input = f" of {name}" if name else ""
+        self._later_inputs = later
 
     async def send(self, number: int, sent: InputRecord) -> Delivery:
         """Hand a record to the producer. Raises the error of an earlier record that failed."""
@@ -130,18 +143,18 @@ class Deliveries:
         while self._pending:
             await self._wait_for_oldest()
 
-    def account(self, *, has_more: bool) -> str:
-        """Describe which records were sent and which weren't. ``has_more`` means that some input was never read."""
+    def account(self) -> str:
+        """Describe which records were sent and which weren't."""
         while self._pending:
             self._settle_oldest()
         if not self.count and not self._unconfirmed.count:
             return "Nothing was sent."
         parts = [f"Sent {counted(self.count, 'record')} to {self._topic}."]
         if self._unconfirmed.count:
-            parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self.unit)}.")
-        lost = [self._lost.describe(self.unit)] if self._lost.count else []
-        if has_more:
-            lost.append(f"everything after {self.unit} {self._settled}")
+            parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self.unit)}{self._of_input}.")
+        lost = [self._lost.describe(self.unit) + self._of_input] if self._lost.count else []
+        if self.has_more:
+            lost += [f"everything after {self.unit} {self._settled}{self._of_input}", *self._later_inputs]
         if lost:
             parts.append(f"Not sent: {', and '.join(lost)}.")
         return " ".join(parts)
@@ -186,7 +199,6 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
     from walrusmq.client.errors import ClientError
 
     deliveries = Deliveries(producer, topic, unit)
-    has_more = True
     log = logging.getLogger("walrusmq.client")
 
     await producer.start()
@@ -195,21 +207,21 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
     try:
         try:
             yield deliveries
-            has_more = False
+            deliveries.has_more = False
             await deliveries.finish()
         except (Exception, asyncio.CancelledError):
             await deliveries.finish()
             raise
         deliveries.check()
     except (asyncio.CancelledError, KeyboardInterrupt):
-        account = deliveries.account(has_more=has_more)
+        account = deliveries.account()
         report(Failed(f"interrupted. {account}" + (f" The cause: {deliveries.problem}" if deliveries.problem else "")))
         raise
     except Exception as error:
         if not isinstance(error, (BadInput, ClientError, Failed, OSError)) and error is not deliveries.problem:
             raise
         causes = dict.fromkeys(str(cause).rstrip(".") for cause in (error, deliveries.problem) if cause is not None)
-        raise Failed(f"{'. '.join(causes)}. {deliveries.account(has_more=has_more)}") from None
+        raise Failed(f"{'. '.join(causes)}. {deliveries.account()}") from None
     finally:
         # Closing would wait for the abandoned records, and raise the errors that were just reported.
         with contextlib.suppress(*((ClientError, TimeoutError, IndexError) if deliveries.has_gaps else ())):

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from walrusmq.cli.consume.record_lines import json_line
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.output.terminal import show_line
 from walrusmq.cli.parsing.commands import Failed, aimed, show_result
+from walrusmq.cli.produce.loads import Load
 from walrusmq.cli.produce.notices import Notices
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
-from walrusmq.cli.produce.record_input import Input
-from walrusmq.cli.produce.syntax import Syntax
+from walrusmq.cli.produce.target import warn_of_overruled_options
 from walrusmq.runtime.text.plurals import counted
 
 SHOWN_RECORDS = 5
@@ -33,7 +34,20 @@ class DryRun:
         self._count = 0
         self._first: list[InputRecord] = []
 
-    def add(self, place: str, sent: InputRecord) -> None:
+    async def run(self, given: Sequence[InputRecord], loads: Sequence[Load]) -> None:
+        """Show the given records, or those of the inputs. Raises Failed."""
+        for number, sent in enumerate(given, 1):
+            self._add(f"record {number}", sent)
+
+        try:
+            for load in loads:
+                with load.naming_errors():
+                    await self._read(load)
+        except BadInput as error:
+            raise Failed(str(error)) from None
+        self._finish()
+
+    def _add(self, place: str, sent: InputRecord) -> None:
         """Count a record, and show it if it is among the first. ``place`` is such as "line 2"."""
         self._count += 1
         if self._count > SHOWN_RECORDS:
@@ -46,43 +60,43 @@ class DryRun:
             BAR.hide()
             show_line(f"{place}: {_describe(sent)}")
 
-    async def read(self, source: Input, syntax: Syntax) -> None:
-        """Check the input to its end. Values are checked against their schema, but stay JSON. Raises Failed."""
+    async def _read(self, load: Load) -> None:
+        """Check an input to its end. Values are checked against their schema, but stay JSON."""
+        syntax = load.syntax
 
         def check(value: bytes) -> bytes:
             assert syntax.encode is not None
             syntax.encode(value)
             return value
 
-        reader = RecordReader(syntax._replace(encode=syntax.encode and check), self._notices.show)
-        try:
-            async for steps in source.parse(reader):
-                for step in steps:
-                    if self._count < SHOWN_RECORDS:
-                        for number, sent in step.records():
-                            self.add(f"{reader.unit} {number}", sent)
-                    else:
-                        self._count += len(step.numbers)
+        source = await load.open(self._notices.show)
+        reader = RecordReader(syntax._replace(encode=syntax.encode and check), load.named(self._notices.show))
+        async for steps in source.parse(reader):
+            for step in steps:
+                warn_of_overruled_options(step, self._defaults, self._notices)
+                if self._count < SHOWN_RECORDS:
+                    for number, sent in step.records():
+                        self._add(f"{reader.unit} {number}{load.name and f' of {load.name}'}", sent)
+                else:
+                    self._count += len(step.numbers)
 
-                    if not source.is_typed:
-                        BAR.show(f"checking: {self._count:,} records", *source.progress())
-                    await asyncio.sleep(0)
-        except BadInput as error:
-            raise Failed(str(error)) from None
+                if not source.is_typed:
+                    BAR.show(f"checking: {self._count:,} records", *source.progress())
+                await asyncio.sleep(0)
 
-    def finish(self) -> None:
-        """Print the count. Raises Failed if a warning is a refusal, but prints the JSON first."""
+    def _finish(self) -> None:
+        """Print the count. After a warning, this fails as the real run would, but prints the JSON first."""
         if self._as_json:
             result = {
                 "topic": self._topic,
                 "records": self._count,
                 "dry_run": True,
                 "first_records": [*map(_content_of, self._first)],
-                "warnings": [aimed(notice.finding) for notice in self._notices.warnings],
+                "warnings": [aimed(f"{warning}.") for warning in self._notices.warnings],
             }
             show_result(True, result, "")
 
-        self._notices.refuse_if_warned()
+        self._notices.refuse()
         if not self._as_json:
             show_result(False, None, f"would send {counted(self._count, 'record')} to {self._topic}")
 

@@ -71,6 +71,21 @@ def end_of_leading_json(line: bytes) -> int:
         return 0
 
 
+def is_unfinished_json(line: bytes) -> bool:
+    """Whether a line begins an object or an array, or is an array's item, and the next line must continue it."""
+    text = line.strip().decode("latin-1")
+    if not text.startswith(("{", "[")) or has_too_many_parts(text):
+        return False
+
+    is_item = text.endswith(",")
+    wrapped = f"[{text}" if is_item else text
+    try:
+        _decode(wrapped)
+    except (ValueError, RecursionError) as error:
+        return isinstance(error, json.JSONDecodeError) and error.pos == len(wrapped)
+    return False
+
+
 def _name_cause(error: json.JSONDecodeError) -> str:
     if error.doc.startswith(("//", "/*", "#"), error.pos):
         return "JSON has no comments"

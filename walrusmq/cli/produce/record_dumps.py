@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from walrusmq.cli.consume.record_lines import BASE64
 from walrusmq.cli.produce.json_values import MAX_PARTS, has_too_many_parts
 from walrusmq.cli.produce.tool_exports import KAFKA_UI, as_dump, may_hide_base64, tool_of
-from walrusmq.runtime.text.saved_text import MAX_LINE_BYTES
+from walrusmq.runtime.text.saved_text import MAX_LINE_BYTES, undecodable
 
 MAX_RECORD_BYTES = MAX_LINE_BYTES
 """The limit for an object that is spread over several lines."""
@@ -51,7 +51,6 @@ INCOMPLETE = {
     ),
 }
 """Fields which show that a dump can't restore its records."""
-NOT_UTF_8 = "isn't UTF-8: save the file as UTF-8"
 EXACT_DUMP = "`walrusmq consume TOPIC --json` keeps all bytes"
 FROM_KAF = f"is from kaf, which loses binary data and can't tell null from empty: {EXACT_DUMP}"
 FROM_KAFKACTL = (
@@ -445,7 +444,7 @@ def _bytes_of_all(records: Sequence[Fields], name: str, errors: str) -> list[byt
             for fields in records
         ]
     except UnicodeEncodeError:
-        raise BadRecord(NOT_UTF_8) from None
+        raise BadRecord(undecodable()) from None
 
 
 def _bytes(fields: Fields, name: str, errors: str) -> bytes | None:
@@ -471,7 +470,7 @@ def _encoded(value: object, errors: str) -> bytes | None:
     try:
         return value.encode("utf-8", errors)
     except UnicodeEncodeError:
-        raise BadRecord(NOT_UTF_8) from None
+        raise BadRecord(undecodable()) from None
 
 
 def _numbers(records: Sequence[Fields], name: str, maximum: int) -> list[int | None]:

@@ -1,4 +1,4 @@
-"""Parses the input of ``produce`` into records: lines, JSON values, CSV rows or a dump, perhaps in gzip. No I/O."""
+"""Parses the input of ``produce`` into records: lines, JSON values, CSV rows or a dump. No I/O."""
 
 from __future__ import annotations
 
@@ -8,15 +8,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.cli.produce.encoding_check import EncodingCheck
-from walrusmq.cli.produce.gzip_input import Unpacker
-from walrusmq.cli.produce.json_values import JsonSplitter, end_of_leading_json, on_one_line
+from walrusmq.cli.produce.json_values import JsonSplitter, end_of_leading_json, is_unfinished_json, on_one_line
 from walrusmq.cli.produce.notices import warning
+from walrusmq.cli.produce.other_files import refuse_packed, unmarked_encoding
 from walrusmq.cli.produce.record_dumps import PLACE, BadRecord, DumpReader, OtherJson, fields_of, missing_key
 from walrusmq.cli.produce.record_steps import RECORDS_PER_STEP, Flat, Numbered, Step, in_steps
 from walrusmq.cli.produce.syntax import Syntax
 from walrusmq.cli.produce.tool_exports import tool_of
-from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText
+from walrusmq.runtime.text.saved_text import LineSplitter, UnreadableText, undecodable
 
 if TYPE_CHECKING:
     from walrusmq.cli.produce.csv_records import RowConverter
@@ -43,13 +42,15 @@ class RecordReader:
     def __init__(self, syntax: Syntax, note: Callable[[str], None] = lambda _: None) -> None:
         self._syntax = syntax
         self._note = note
-        self._unpacker = Unpacker()
-        self._lines = LineSplitter(encoding=syntax.encoding, keeps_ends=syntax.format == "csv" and not syntax.as_json)
-        self._encoding_check = EncodingCheck(syntax.encoding, note)
+        self._is_text = syntax.as_json or syntax.format != "lines" or syntax.encode is not None
+        self._lines = LineSplitter(
+            encoding=syntax.encoding, is_text=self._is_text, keeps_ends=syntax.format == "csv" and not syntax.as_json
+        )
         self._dump: DumpReader | None = None
         if syntax.as_json:
             self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only, warn=self._warn_of_record)
 
+        self._has_begun = False
         self._has_text = False
         self._items = 0
         self._first_line = 0
@@ -87,10 +88,15 @@ class RecordReader:
     def steps(self, chunk: bytes) -> Iterator[Step]:
         """Yield the records that this chunk completes. An empty chunk is the end. Raises BadInput."""
         with self._naming_the_line():
-            for piece in self._unpacker.feed(chunk):
-                yield from self._parse(piece, is_last=False)
-            if not chunk:
-                yield from self._parse(b"", is_last=True)
+            if not self._has_begun:
+                self._has_begun = True
+                self._check_first_chunk(chunk)
+            yield from self._parse(chunk, is_last=not chunk)
+
+    def _check_first_chunk(self, chunk: bytes) -> None:
+        refuse_packed(chunk)
+        if not (self._is_text or self._syntax.encoding) and (encoding := unmarked_encoding(chunk)):
+            self._note(warning(f"the input looks like {encoding}, but is sent as bytes: add --encoding {encoding}"))
 
     def release(self) -> Iterator[Step]:
         """The input has paused. Yield the rows that needn't be held back any longer. Raises BadInput."""
@@ -119,7 +125,6 @@ class RecordReader:
         self._note(warning(f"line {self._line} {text}"))
 
     def _parse(self, piece: bytes, *, is_last: bool) -> Iterator[Step]:
-        self._encoding_check.feed(piece, is_last=is_last)
         data = self._lines.as_utf8(piece, is_last=is_last)
 
         if self._dump is not None and not self._has_text and (start := data.lstrip()):
@@ -218,10 +223,14 @@ class RecordReader:
                 return
 
     def _warn_of_spread_json(self, line: bytes) -> None:
-        bare = line.strip()
-        is_spread = bare.startswith((b"{", b"[")) and bare.endswith((b"{", b"[", b","))
-        if not self._syntax.is_chosen and (is_spread or bare.startswith(b"[{")):
-            self._note("The input looks like JSON, but each line becomes a record. --format json sends each value.")
+        if self._syntax.is_chosen:
+            return
+
+        finding = "looks like JSON, but each line becomes a record"
+        if is_unfinished_json(line):
+            self._warn_of_record(f"{finding}: add --format json to send each value, or --format lines")
+        elif line.lstrip().startswith(b"[{"):
+            self._note(f"The input {finding}. --format json sends each value.")
 
     def _warn_of_cut_json(self, line: bytes) -> None:
         separator = self._syntax.separator
@@ -257,7 +266,7 @@ class RecordReader:
             key = None if syntax.key_field is None else self._key_in_json(text, content).encode()
             value = on_one_line(text).encode()
         except UnicodeEncodeError:
-            raise BadRecord("isn't UTF-8: name its encoding, as in --encoding cp1252") from None
+            raise BadRecord(undecodable()) from None
         return self._items, key, value if syntax.encode is None else syntax.encoded(value), (), None, None
 
     def _key_in_json(self, text: str, content: Any) -> str:

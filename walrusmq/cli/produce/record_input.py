@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
+import io
 import os
 import select
 import stat
+import zlib
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import BinaryIO
+
+import click
 
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.processes.streams import thread_reader
-from walrusmq.cli.produce.gzip_input import GZIP
 from walrusmq.cli.produce.notices import Note
+from walrusmq.cli.produce.other_files import GZIP
 from walrusmq.cli.produce.record_formats import BadInput, RecordReader
 from walrusmq.cli.produce.record_steps import Step
 from walrusmq.cli.produce.syntax import Syntax
@@ -31,6 +35,8 @@ MAX_COPIED_BYTES = 2 << 30
 
 class Input:
     """A file, pipe or terminal. Waiting for it never keeps a signal from ending the command."""
+
+    is_packed = False
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -73,44 +79,60 @@ class Input:
         os.lseek(self._descriptor, -len(chunk), os.SEEK_CUR)
         return chunk
 
-    def is_gzip_file(self) -> bool:
-        return self.peek().startswith(GZIP)
+    async def unpacked(self, note: Note) -> Input:
+        """This input, or its content if it is gzip. A pipe of gzip is read to its end. Raises BadInput and OSError."""
+        start = self.peek()
+        while not (self.is_file or self.is_typed) and len(start) < len(GZIP) and GZIP.startswith(start):
+            self._ahead.append(chunk := await self._read(None) or b"")
+            start += chunk
+            if not chunk:
+                break
 
-    async def copy_to(self, file: BinaryIO, note: Note) -> Input:
-        """Read a pipe to its end, and return the copy, all of which can be checked. Raises BadInput and OSError."""
+        return GzipInput((await self.as_file(note))._descriptor) if start.startswith(GZIP) else self
+
+    async def as_file(self, note: Note) -> Input:
+        """Read a pipe to its end, and return a copy, all of which can be checked. Raises BadInput and OSError."""
+        if self.is_file:
+            return self
+
+        import tempfile
+
+        file = click.get_current_context().with_resource(tempfile.TemporaryFile())  # noqa: SIM115
         loop = asyncio.get_running_loop()
         note_at: float | None = loop.time() + MAX_AHEAD_S
         while (chunk := await self.read(PAUSE_S)) != b"":
             file.write(chunk or b"")
             if file.tell() > MAX_COPIED_BYTES:
-                limit = f"{MAX_COPIED_BYTES >> 20:,} MiB"
-                raise BadInput(f"--fail-on-warning checks at most {limit} of a pipe: save it, and use --input")
+                raise BadInput(
+                    f"at most {MAX_COPIED_BYTES >> 20:,} MiB of a pipe can be held: save it, and use --input"
+                )
 
             if note_at is not None and loop.time() >= note_at:
                 note_at = None
-                note("With --fail-on-warning, nothing is sent until the input has ended.")
+                note("Nothing is sent until the input has ended.")
 
         file.flush()
         os.lseek(file.fileno(), 0, os.SEEK_SET)
         return Input(file.fileno())
 
-    async def check(
-        self, syntax: Syntax, measure: Callable[[str, Step], None] = lambda *_: None, note: Note = lambda _: None
-    ) -> int:
+    @property
+    def is_checked(self) -> bool:
+        """Whether `check` has seen all records."""
+        return self.is_file or b"" in self._ahead
+
+    async def check(self, syntax: Syntax, measure: Callable[[str, Step], None], note: Note) -> None:
         """Check all of a file, or the start of a pipe, and leave it to be read again. Raises BadInput.
 
-        ``measure`` gets each step, with its unit. Returns the number of partitions that the checked records need.
+        ``measure`` gets each step, with its unit.
         """
         reader = RecordReader(syntax, note)
-        partitions = 0
         records = 0
 
         async def check_chunk(chunk: bytes) -> None:
-            nonlocal partitions, records
+            nonlocal records
             progress = self.progress()
             for step in reader.steps(chunk):
                 measure(reader.unit, step)
-                partitions = max(partitions, step.count_partitions())
 
                 records += len(step.numbers)
                 BAR.show(f"checking: {records:,} records", *progress)
@@ -121,27 +143,30 @@ class Input:
             while chunk := await self.read():
                 await check_chunk(chunk)
             await check_chunk(b"")
-            os.lseek(self._descriptor, start, os.SEEK_SET)
-            return partitions
+            self._rewind(start)
+            return
 
         if not self.is_typed:
             await self._read_ahead()
         for chunk in self._ahead:
             await check_chunk(chunk)
             await asyncio.sleep(0)
-        return partitions
+
+    def _rewind(self, start: int) -> None:
+        os.lseek(self._descriptor, start, os.SEEK_SET)
 
     async def _read_ahead(self) -> None:
+        if not self._ahead:
+            self._ahead.append(await self._read(None) or b"")
+
         loop = asyncio.get_running_loop()
-        size_bytes = 0
-        chunk = await self._read(None)
         deadline = loop.time() + MAX_AHEAD_S
-        while chunk is not None:
+        size_bytes = sum(map(len, self._ahead))
+        while self._ahead[-1] and size_bytes < MAX_AHEAD_BYTES and loop.time() < deadline:
+            if (chunk := await self._read(PAUSE_S)) is None:
+                return
             self._ahead.append(chunk)
             size_bytes += len(chunk)
-            if not chunk or size_bytes >= MAX_AHEAD_BYTES or loop.time() >= deadline:
-                return
-            chunk = await self._read(PAUSE_S)
 
     async def _read(self, timeout_s: float | None) -> bytes | None:
         if self._thread is not None:
@@ -163,3 +188,23 @@ class Input:
 
     def _is_ready(self) -> bool:
         return self.is_file or bool(select.select([self._descriptor], [], [], 0)[0])
+
+
+class GzipInput(Input):
+    """The content of a gzip file."""
+
+    is_packed = True
+
+    def __init__(self, descriptor: int) -> None:
+        super().__init__(descriptor)
+        self._rewind(os.lseek(descriptor, 0, os.SEEK_CUR))
+
+    def _rewind(self, start: int) -> None:
+        super()._rewind(start)
+        self._content = gzip.GzipFile(fileobj=io.FileIO(self._descriptor, closefd=False), mode="rb")
+
+    async def _read(self, timeout_s: float | None) -> bytes:
+        try:
+            return self._content.read(CHUNK_BYTES)
+        except (gzip.BadGzipFile, EOFError, zlib.error) as error:
+            raise BadInput(f"the gzip data is damaged or cut off ({error})") from None

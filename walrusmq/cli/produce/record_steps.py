@@ -12,7 +12,7 @@ from typing import NamedTuple
 from walrusmq.cli.produce.record_dumps import Headers, InputRecord
 
 RECORDS_PER_STEP = 250
-"""Checking and sending yield to the event loop after each step. One chunk of gzip can hold millions of records."""
+"""Checking and sending yield to the event loop after each step. One chunk can hold 250,000 records."""
 
 Numbered = tuple[int, InputRecord]
 Flat = tuple[int, bytes | None, bytes | None, Headers, int | None, int | None]

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.cli.produce.record_dumps import BadRecord
+from walrusmq.runtime.text.saved_text import undecodable
 
 if TYPE_CHECKING:
     from datetime import tzinfo
@@ -51,4 +52,5 @@ class Syntax(NamedTuple):
         try:
             return value if self.encode is None else self.encode(value)
         except ValueError as error:
-            raise BadRecord(f"doesn't fit the schema: {error}") from None
+            is_text = value.decode(errors="ignore").encode() == value
+            raise BadRecord(f"doesn't fit the schema: {error}" if is_text else undecodable()) from None

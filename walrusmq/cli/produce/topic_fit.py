@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.cli.parsing.moments import duration_text
-from walrusmq.cli.produce.notices import Note, warning
 from walrusmq.cli.produce.record_dumps import InputRecord
 from walrusmq.cli.produce.record_formats import BadInput
 from walrusmq.cli.produce.record_steps import Step
+from walrusmq.cli.topics.setting_effects import RETENTION_MS, Configs, is_compacted, readable_configs, retention_limit
 from walrusmq.runtime.text.shell_commands import command
 from walrusmq.runtime.timing import clocks
 
@@ -30,6 +32,8 @@ HEADER_OVERHEAD_BYTES = 10
 USUAL_RETENTION_MS = 7 * 86_400_000
 NEARLY_OVER = 0.9
 """A record that has used up this part of its retention gets a warning."""
+FIRST_TO_COUNT_FROM_WRITING = (0, 14)
+"""From this version on, retention doesn't delete a new record for its old timestamp."""
 CONFIG_ATTEMPTS = 10
 CONFIG_RETRY_S = 0.1
 
@@ -79,14 +83,13 @@ class TopicFit:
             self._largest_place = f"{unit} {number}"
             self._batch_bytes = batch_bytes
 
-    async def check(self, admin: Admin, topic: str) -> None:
+    @property
+    def needs_check(self) -> bool:
+        """Whether any setting could refuse one of the records."""
+        return bool(self._batch_bytes or self._keyless_place)
+
+    def check(self, topic: str, configs: Configs) -> None:
         """Raise BadInput if the topic would refuse one. If the user may not read its settings, the broker decides."""
-        if not self._batch_bytes and not self._keyless_place:
-            return
-
-        from walrusmq.cli.topics.setting_effects import is_compacted
-
-        configs = await _configs_of(admin, topic)
         if self._keyless_place and is_compacted(configs):
             raise BadInput(f"{self._keyless_place} has no key, but {topic} is compacted, so each record needs one")
 
@@ -102,57 +105,75 @@ def _longest(column: Iterable[bytes | None]) -> int:
 
 
 class RetentionWatch:
-    """Warns once if records keep timestamps that the topic's retention is about to pass."""
+    """Warns once if records keep timestamps for which the topic's retention is about to delete them."""
 
-    def __init__(self, admin: Admin, topic: str, note: Note) -> None:
-        self._safe_from_ms = math.inf
-        """A record from this time on needs no comparison."""
+    def __init__(self, admin: Admin, topic: str, doubts: Doubts) -> None:
         self._admin = admin
         self._topic = topic
-        self._note = note
-        self._oldest_ms: int | None = None
-        """Of the records that are still to come."""
+        self._doubts = doubts
+        self._oldest_ms = math.inf
+        self._safe_from_ms = math.inf
+        """A record from this time on needs no comparison."""
 
     def foresee(self, step: Step) -> None:
-        """Note records that come later, so that the first `check` covers them."""
-        known_ms = (each for each in (self._oldest_ms, *step.timestamps_ms) if each is not None)
-        self._oldest_ms = min(known_ms, default=None)
+        """Note records that are to come."""
+        known_ms = (each for each in set(step.timestamps_ms) if each is not None)
+        self._oldest_ms = min(self._oldest_ms, min(known_ms, default=math.inf))
 
-    async def check(self, step: Step) -> None:
-        """Compare some records with the topic's retention."""
-        foreseen_ms, self._oldest_ms = self._oldest_ms, None
-        for timestamp_ms in dict.fromkeys((*step.timestamps_ms, foreseen_ms)):
-            if timestamp_ms is not None and timestamp_ms < self._safe_from_ms:
-                await self._compare(timestamp_ms)
+    @property
+    def needs_comparison(self) -> bool:
+        """Whether a record is older than all that are known to stay."""
+        return self._oldest_ms < self._safe_from_ms
 
-    async def _compare(self, timestamp_ms: int) -> None:
-        from walrusmq.cli.topics.setting_effects import RETENTION_MS, retention_limit
-
-        configs = await _configs_of(self._admin, self._topic)
+    async def compare(self, configs: Configs, *, exists: bool) -> None:
+        """Compare the oldest record with the retention that the topic has, or will get."""
         retention_ms = retention_limit(configs, RETENTION_MS) if configs else USUAL_RETENTION_MS
         if configs.get("message.timestamp.type") == "LogAppendTime":
             retention_ms = math.inf
 
         now_ms = clocks.wall_s() * 1000
         self._safe_from_ms = now_ms - NEARLY_OVER * retention_ms
-        if timestamp_ms >= self._safe_from_ms:
+        if not self.needs_comparison:
             return
 
         self._safe_from_ms = -math.inf
-        age = duration_text((now_ms - timestamp_ms) / 1000)
+        if await _counts_age_from_writing(self._admin):
+            return
+
+        age = duration_text((now_ms - self._oldest_ms) / 1000)
         fate = f"is {duration_text(retention_ms / 1000)}, so it will" if configs else "can't be read, and it may"
-        keep = command("topics alter", self._topic, "--config", f"{RETENTION_MS}=-1")
-        self._note(
-            warning(
-                f"a record is {age} old. The retention of {self._topic} {fate} soon delete such records. "
-                f"To keep them, run {keep} at once. --content-only sends records with new timestamps"
-            )
+        forever = ("--config", f"{RETENTION_MS}=-1")
+        keep = command("topics alter", self._topic, *forever)
+        if not exists:
+            keep = command("topics create", self._topic, *forever)
+
+        self._doubts.add(
+            f"a record is {age} old. The retention of {self._topic} {fate} soon delete such records. "
+            f"To keep them, first run {keep}. --content-only sends records with new timestamps"
         )
 
 
-async def _configs_of(admin: Admin, topic: str) -> dict[str, str]:
-    """Empty if they can't be read."""
-    from walrusmq.cli.topics.setting_effects import readable_configs
+async def _counts_age_from_writing(admin: Admin) -> bool:
+    """False for Kafka, for a cluster that has an older node or holds its level back, and if it can't be asked."""
+    from walrusmq.cli.nodes.listing import walrusmq_cluster
+    from walrusmq.cli.parsing.commands import Failed
+    from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+
+    try:
+        request = DescribeClusterRequest(include_details=True, include_copies=True)
+        cluster = await walrusmq_cluster(admin, request=request)
+    except Failed:  # another kind of broker, or the user may not ask
+        return False
+
+    return all(
+        tuple(map(int, re.findall(r"[0-9]{1,9}", node.version))) >= FIRST_TO_COUNT_FROM_WRITING
+        and node.highest_feature_level <= cluster.copies.feature_level
+        for node in cluster.details
+    )
+
+
+async def configs_of(admin: Admin, topic: str) -> dict[str, str]:
+    """The settings of a topic that exists. Empty if they can't be read."""
     from walrusmq.client import BrokerError
 
     for _ in range(CONFIG_ATTEMPTS):

@@ -14,6 +14,11 @@ class KeyPlaces:
 
     def __init__(self) -> None:
         self._samples: set[tuple[bytes, int]] = set()
+        self._verdicts: dict[int, bool] = {}
+        """The results of `fit` since the latest new sample."""
+
+    def __bool__(self) -> bool:
+        return bool(self._samples)
 
     @property
     def is_full(self) -> bool:
@@ -22,17 +27,20 @@ class KeyPlaces:
 
     def add(self, key: bytes, partition: int) -> None:
         """Note where a record goes."""
-        if not self.is_full and 0 < len(key) <= MAX_KEY_BYTES:
+        if not self.is_full and 0 < len(key) <= MAX_KEY_BYTES and (key, partition) not in self._samples:
             self._samples.add((key, partition))
+            self._verdicts.clear()
 
     def fit(self, partitions: int) -> bool:
         """Whether the default partitioner of Java, librdkafka or sarama puts them all there."""
         from walrusmq.client.producer.partitioner import partition_for
 
-        return any(
-            all(choose(key, partitions) == partition for key, partition in self._samples)
-            for choose in (partition_for, _by_crc32, _by_fnv1a)
-        )
+        if partitions not in self._verdicts:
+            self._verdicts[partitions] = any(
+                all(choose(key, partitions) == partition for key, partition in self._samples)
+                for choose in (partition_for, _by_crc32, _by_fnv1a)
+            )
+        return self._verdicts[partitions]
 
 
 def _by_crc32(key: bytes, partitions: int) -> int:

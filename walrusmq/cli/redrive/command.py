@@ -14,11 +14,13 @@ from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.groups.topic_readers import TopicReaders
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, command, json_option, rare_option, report, show_result, tell
+from walrusmq.cli.parsing.doubts import Doubts, yes_option
+from walrusmq.cli.records.record_spans import read_span
 from walrusmq.cli.redrive.dead_letters import CODEC, Origins, TemporarilyUndeliverable, Undeliverable
 from walrusmq.cli.redrive.original_records import WAIT_MS
 from walrusmq.cli.redrive.retry_topics import RetryCopies
 from walrusmq.cli.topics.command import existing
-from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition, Unreadable
 from walrusmq.client.errors import check
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.network.cluster import Cluster
@@ -54,6 +56,7 @@ EXAMPLES = """
 @click.option("--to", metavar="TOPIC", help="Send the records to this topic instead.")
 @click.option("--overwrite", is_flag=True, help="In a compacted topic, also replace newer values and deletions.")
 @rare_option("--all-copies", is_flag=True, help="From a retry topic, also send the copies that weren't given up.")
+@yes_option("Send the records in spite of warnings.")
 @json_option
 @destructive_bootstrap_option
 async def redrive(
@@ -64,6 +67,7 @@ async def redrive(
     to: str | None,
     overwrite: bool,
     all_copies: bool,
+    yes: bool,
     as_json: bool,
     bootstrap: Servers,
 ) -> int:
@@ -113,10 +117,17 @@ async def redrive(
         if copies is not None:
             for span in spans:
                 await copies.survey(records, *span)
+
+        for span in spans:
+            await run.foresee_partition(*span)
+        doubts = Doubts(yes=yes)
+        origins.warn(doubts)
+        if not dry_run:
+            doubts.settle("Send the records anyway?")
+
         for span in spans:
             await run.send_partition(*span)
 
-    origins.warn_of_moved_keys()
     if run.retried:
         left_out = counted(run.retried, "record")
         tell(f"{topic} is a retry topic. Left out {left_out} that process retries itself (see --all-copies).", err=True)
@@ -163,6 +174,18 @@ class Redrive:
         self.skipped = 0
         self.retried = 0
         self.stopped_at: dict[TopicPartition, int] = {}
+
+    async def foresee_partition(self, where: TopicPartition, start: int, end: int) -> None:
+        """Look at the dead letters that `send_partition` may send."""
+        left = self._left or end - start
+        with contextlib.suppress(Unreadable):  # it is raised again once the letters before that record are sent
+            async for records in read_span(self._consumer, where, start, end):
+                dead_letters = [each for each in records if not (self._copies and self._copies.is_retried(each))]
+                await self._origins.foresee(dead_letters[:left])
+
+                left -= len(dead_letters)
+                if left <= 0:
+                    return
 
     async def send_partition(self, where: TopicPartition, start: int, end: int) -> None:
         """Send the dead letters between two offsets.

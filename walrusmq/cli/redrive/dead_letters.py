@@ -11,7 +11,7 @@ import contextlib
 from collections import defaultdict
 from typing import NamedTuple
 
-from walrusmq.cli.parsing.commands import tell
+from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.cli.records.key_places import KeyPlaces
 from walrusmq.cli.redrive.latest_values import LatestValues
 from walrusmq.cli.redrive.original_records import HiddenRecord, OriginalRecords
@@ -74,6 +74,7 @@ class Origins:
         self._may_overwrite = may_overwrite
         self._latest = LatestValues(admin, consumer)
         self._compacted: dict[str, bool] = {}
+        self._unreadable: set[str] = set()
         self._partition_counts: dict[str, int] = {}
         self._kept_places: defaultdict[str, KeyPlaces] = defaultdict(KeyPlaces)
         self._originals = OriginalRecords(admin, consumer)
@@ -91,6 +92,37 @@ class Origins:
 
     async def record_of(self, dead_letter: Record) -> Record:
         """The record to send, with its topic and its partition or `ANY_PARTITION`. Raises Undeliverable."""
+        record = await self._place(dead_letter)
+        if await self._must_be_latest(record):
+            await self._check_is_latest(record)
+        return record
+
+    async def foresee(self, dead_letters: list[Record]) -> None:
+        """Note dead letters that are to be sent, so that `warn` covers them."""
+        self.expect(dead_letters)
+        for dead_letter in dead_letters:
+            with contextlib.suppress(Undeliverable, BrokerError):  # `record_of` raises it when it is its turn
+                record = await self._place(dead_letter)
+                await self._must_be_latest(record)
+                if record.key is not None and record.partition != ANY_PARTITION:
+                    self._kept_places[record.topic].add(record.key, record.partition)
+
+    def warn(self, doubts: Doubts) -> None:
+        """Name the topics whose settings can't be read, and those that have gained partitions since the failures."""
+        for topic in sorted(self._unreadable):
+            doubts.add(
+                f"if {topic} is compacted, these records replace newer values. "
+                "Checking that needs the right DESCRIBE_CONFIGS"
+            )
+
+        for topic, places in self._kept_places.items():
+            if not places.fit(self._partition_counts[topic]):
+                doubts.add(
+                    f"records return to their old partitions of {topic}, but producers put some of their keys "
+                    "elsewhere. To place dead letters by key, send them with produce --json --repartition instead"
+                )
+
+    async def _place(self, dead_letter: Record) -> Record:
         record = await self._find_original(dead_letter)
         if self._to is not None and self._to != record.topic:
             record = record._replace(topic=self._to, partition=ANY_PARTITION)
@@ -99,23 +131,7 @@ class Origins:
             raise Undeliverable("it names its own topic as its origin")
         if record.partition >= await self._partition_count(record.topic):
             record = record._replace(partition=ANY_PARTITION)
-
-        if not self._may_overwrite and record.key is not None and await self._is_compacted(record.topic):
-            await self._check_is_latest(record)
-
-        if record.key is not None and record.partition != ANY_PARTITION:
-            self._kept_places[record.topic].add(record.key, record.partition)
         return record
-
-    def warn_of_moved_keys(self) -> None:
-        """A topic may have gained partitions since its records failed."""
-        for topic, places in self._kept_places.items():
-            if not places.fit(self._partition_counts[topic]):
-                tell(
-                    f"Warning: records return to their old partitions of {topic}, but producers put some of their keys "
-                    "elsewhere. To place dead letters by key, send them with produce --json --repartition instead.",
-                    err=True,
-                )
 
     async def _find_original(self, dead_letter: Record) -> Record:
         kind = find_format(dead_letter)
@@ -145,15 +161,17 @@ class Origins:
             raise Undeliverable(f"it has no copy of its record, and offset {copy.offset} of {where} is gone")
         return found
 
-    async def _is_compacted(self, topic: str) -> bool:
-        if topic not in self._compacted:
-            configs = await readable_configs(self._admin, topic)
-            self._compacted[topic] = is_compacted(configs)
-            if not configs:
-                reason = "Checking that needs the right DESCRIBE_CONFIGS"
-                tell(f"If {topic} is compacted, these records replace newer values. {reason}.", err=True)
+    async def _must_be_latest(self, record: Record) -> bool:
+        """Whether the record would replace a newer value of its key."""
+        if self._may_overwrite or record.key is None:
+            return False
 
-        return self._compacted[topic]
+        if record.topic not in self._compacted:
+            configs = await readable_configs(self._admin, record.topic)
+            self._compacted[record.topic] = is_compacted(configs)
+            if not configs:
+                self._unreadable.add(record.topic)
+        return self._compacted[record.topic]
 
     async def _check_is_latest(self, record: Record) -> None:
         advice = "--overwrite sends it anyway"

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import described, walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result, tell
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 @click.argument("topics", nargs=-1)
 @click.option("--all", "takes_all", is_flag=True, help="All topics that aren't pinned.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, bootstrap: Servers) -> None:
     """Let the cluster choose the nodes of topics.
 

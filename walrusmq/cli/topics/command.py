@@ -13,7 +13,8 @@ from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_boot
 from walrusmq.cli.output.configs import OF_TOPIC, described_configs, source_text
 from walrusmq.cli.output.tables import show_table
 from walrusmq.cli.output.terminal import is_terminal
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, listed, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, Group, by_name, confirm, json_option, listed, show_result, tell
+from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.parsing.moments import parse_moment
 from walrusmq.cli.topics.amounts import amount_in_words
 from walrusmq.cli.topics.replicas import (
@@ -27,7 +28,6 @@ from walrusmq.cli.topics.replicas import (
 from walrusmq.cli.topics.setting_effects import (
     DELETING_CONFIGS,
     PROTECTION,
-    alter_configs,
     is_protected,
     readable_configs,
     retention_lines,
@@ -49,16 +49,14 @@ def topics() -> None:
 
 
 def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
-    configs = {}
+    pairs = []
     for text in texts:
         name, equals, value = text.partition("=")
         name = name.strip()
         if not equals or not name:
             raise click.BadParameter(f"{text!r} should look like retention.ms=7d")
-        if name in configs:
-            tell(f"--config names {name} again, and only the last value counts.", err=True)
-        configs[name] = plain_value(name, value)
-    return configs
+        pairs.append((name, plain_value(name, value)))
+    return by_name("--config", pairs)
 
 
 def plain_value(name: str, text: str) -> str:
@@ -125,7 +123,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: Servers) -> None:
 @config_option
 @click.option("--if-missing", "--if-not-exists", is_flag=True, help="Do nothing if the topic exists.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def create(
     name: str,
     partitions: int | None,
@@ -310,6 +308,7 @@ def _show(details: dict[str, Any], records: str, replication: Replication) -> No
 @replicas_option("Records are copied in the background.")
 @config_option
 @click.option("--reset", multiple=True, metavar="NAME", help="Reset a setting to the broker's value.")
+@yes_option("Change the settings even if they delete stored records.")
 @json_option
 @destructive_bootstrap_option
 async def alter(
@@ -320,19 +319,24 @@ async def alter(
     replicas: Replicas | None,
     config: dict[str, str],
     reset: tuple[str, ...],
+    yes: bool,
     as_json: bool,
     bootstrap: Servers,
 ) -> None:
     """Change the settings or the copies of topics, or add partitions.
 
-    After you add partitions, a key may map to a different partition.
+    A change that would delete stored records needs a confirmation. After you add partitions, a key may map to a
+    different partition.
     """
+    from walrusmq.cli.topics.losses import foresee_change
     from walrusmq.client.admin.admin import Admin
 
     changes: dict[str, str | None] = {**config, **dict.fromkeys(reset)}
     names = () if name is None else (name, *more)
     if bool(names) == is_all:
         raise click.UsageError("name the topics, or use --all")
+    if both := config.keys() & reset:
+        raise click.UsageError(f"both --config and --reset name {listed(both)}")
     if not changes and partitions is None and replicas is None:
         raise click.UsageError(
             "say what to change, for example --config retention.ms=7d, --partitions 6 or --replicas 3"
@@ -341,11 +345,17 @@ async def alter(
         found = (
             await admin.describe_topics() if is_all else [await existing(admin, name) for name in dict.fromkeys(names)]
         )
-        for topic in found:
+        if found:
+            await _refuse_unknown_resets(admin, found[0].name, reset)
+
+        doubts = Doubts(yes=yes)
+        foreseen = [await foresee_change(admin, topic, changes, doubts) for topic in found]
+        doubts.settle("Change the settings anyway?")
+
+        for topic, change in zip(found, foreseen, strict=True):
             result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}
             await _alter(admin, topic.name, changes, partitions, replicas)
-            if reset and topic is found[0]:
-                await _warn_of_resets(admin, topic.name, config, reset)
+            change.tell_undo()
             if replicas is not None:
                 result["replicas"] = replicas
             show_result(as_json, result, f"changed {topic.name}")
@@ -355,16 +365,14 @@ async def alter(
             tell(what_happens_next(await find_replication(admin, found)))
 
 
-async def _warn_of_resets(admin: Admin, topic: str, config: dict[str, str], reset: tuple[str, ...]) -> None:
+async def _refuse_unknown_resets(admin: Admin, topic: str, reset: tuple[str, ...]) -> None:
     """A broker resets even a setting that doesn't exist."""
     from walrusmq.broker.settings.topic_configs import find_topic_config
-    from walrusmq.cli.topics.setting_effects import readable_configs
 
     for name in reset:
-        if name in config:
-            tell(f"--config {name} had no effect, since --reset names it too.", err=True)
-        elif find_topic_config(name) is None and name not in await readable_configs(admin, topic):
-            tell(f"--reset {name} had no effect: {topic} shows no such setting.", err=True)
+        configs = await readable_configs(admin, topic) if find_topic_config(name) is None else {}
+        if configs and name not in configs:
+            raise Failed(f"{topic} has no setting {name} to reset. Nothing was changed")
 
 
 async def _alter(
@@ -374,7 +382,7 @@ async def _alter(
     done = []
     try:
         if changes:
-            await alter_configs(admin, name, changes)
+            await admin.alter_configs(name, changes)
             done.append("settings")
 
         if partitions is not None:
@@ -391,7 +399,7 @@ async def _alter(
 
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
-@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@yes_option("Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
 async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Servers) -> None:
@@ -427,7 +435,7 @@ def _past_moment(_: click.Context, __: click.Parameter, text: str | None) -> dat
 @click.option(
     "--older-than", "--before", "before", callback=_past_moment, metavar="TIME", help="Such as 7d or 2026-01-31."
 )
-@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@yes_option("Don't ask for confirmation.")
 @json_option
 @destructive_bootstrap_option
 async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_json: bool, bootstrap: Servers) -> None:
@@ -435,14 +443,16 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
 
     With --older-than, each partition keeps everything from its first newer record on. A record without a timestamp
     counts as newer, unless 10,000 old ones follow it.
+
+    A stopped group that lags continues at the first record that stays.
     """
     from walrusmq.cli.topics.purge import delete_records, plan_purge
-    from walrusmq.cli.topics.purge_effects import warn_of_effects
+    from walrusmq.cli.topics.purge_effects import move_groups, warn_of_effects
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
         plans = [await plan_purge(admin, await existing(admin, name), before) for name in dict.fromkeys(names)]
-        await warn_of_effects(admin, plans)
+        moves = await warn_of_effects(admin, plans)
 
         if not yes and any(plan.starts for plan in plans):
             which = "all that it has" if before is None else f"those before {before.astimezone():%Y-%m-%d %H:%M:%S %z}"
@@ -450,6 +460,7 @@ async def purge(names: tuple[str, ...], before: datetime | None, yes: bool, as_j
                 tell(f"{plan.topic} would lose {amount_in_words(plan.counts)}: {which}.", err=True)
             confirm("Delete them?")
 
+        await move_groups(admin, moves)
         for plan in plans:
             await delete_records(admin, plan)
             result = {"topic": plan.topic, "records": sum(plan.counts)}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.nodes.listing import walrusmq_nodes
 from walrusmq.cli.output.explanations import refusal
 from walrusmq.cli.parsing.commands import Failed, command, json_option, show_result, tell
@@ -42,7 +42,7 @@ PARTITIONS_AT_ONCE = 100
 @click.option("-p", "--partition", type=int, metavar="N", help="Only this partition.")
 @click.option("--to", type=int, metavar="ID", help="The node that should lead the next segments.")
 @json_option
-@bootstrap_option
+@destructive_bootstrap_option
 async def rollover(topic: str, partition: int | None, to: int | None, as_json: bool, bootstrap: Servers) -> int:
     """Start a topic's next segments on other nodes.
 

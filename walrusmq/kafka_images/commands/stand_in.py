@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 import click
 
 from walrusmq.cli.parsing.commands import Command, Group, tell
@@ -14,20 +12,15 @@ class IdleOption(click.Option):
 
 
 class StandIn(Command):
-    """Warns of each `IdleOption`, and of a value that a later one replaces."""
+    """Warns of each `IdleOption`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         words = args.copy()
         rest = super().parse_args(ctx, args)
 
-        times = Counter(self.make_parser(ctx).parse_args(words)[2])
-        if idle := [option.opts[-1] for option in times if isinstance(option, IdleOption)]:
+        given = dict.fromkeys(self.make_parser(ctx).parse_args(words)[2])
+        if idle := [option.opts[-1] for option in given if isinstance(option, IdleOption)]:
             tell(f"{ctx.command_path}: these flags have no effect: {', '.join(idle)}", err=True)
-
-        for option, count in times.items():
-            if count > 1 and type(option) is not IdleOption and not option.multiple and option.metavar:
-                flag = option.opts[-1]
-                tell(f"{ctx.command_path}: {flag} is given more than once, and only the last has an effect", err=True)
         return rest
 
 

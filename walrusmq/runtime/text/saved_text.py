@@ -7,6 +7,7 @@ Single values go through `unquoted`, and paths through `expand_path`.
 from __future__ import annotations
 
 import codecs
+import json
 import os
 from collections.abc import Iterator
 
@@ -16,47 +17,49 @@ from walrusmq.runtime.disk import shared_files
 MAX_LINE_BYTES = 64 << 20
 #: Files that are read whole hold settings. A larger one is the wrong file, or a device that never ends.
 MAX_FILE_BYTES = 1 << 20
-#: How much of the first line is examined to recognise an encoding without a byte order mark.
-SAMPLE_BYTES = 1024
-#: A shorter non-ASCII line isn't reported as UTF-16, because binary data could look like that by chance.
-MIN_SUSPICIOUS_CHARACTERS = 4
-
-UTF_8 = "UTF-8"
-#: UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
-_MARKS = {
-    "UTF-32-LE": codecs.BOM_UTF32_LE,
-    "UTF-32-BE": codecs.BOM_UTF32_BE,
-    "UTF-16-LE": codecs.BOM_UTF16_LE,
-    "UTF-16-BE": codecs.BOM_UTF16_BE,
-    UTF_8: codecs.BOM_UTF8,
-}
-_WHITESPACE = dict.fromkeys(b"\t\r\n", " ")
+#: The little-endian mark of UTF-32 begins with that of UTF-16.
+MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
+#: How many bytes ``json.detect_encoding`` looks at.
+START_BYTES = 4
 
 
 class UnreadableText(ValueError):
     """The input can't be read as text. The message says why, and doesn't name the file."""
 
 
+def undecodable(encoding: str = "UTF-8") -> str:
+    """The end of the error for a line of records that can't be decoded. It follows "line 7"."""
+    return f"isn't {encoding}: name the input's encoding, as in --encoding cp1252"
+
+
 class LineSplitter:
     """Cuts a stream of bytes into lines, in linear time. The lines don't depend on where the chunks end.
 
-    Lines have no line ending and no byte order mark. UTF-16 and UTF-32 become UTF-8. Other bytes pass unchanged, even
-    if they aren't UTF-8. Blank lines are kept. Run each generator to its end.
+    Lines have no line ending and no byte order mark. Blank lines are kept. Run each generator to its end.
 
-    ``encoding`` is for text without a byte order mark. With ``keeps_ends``, lines keep their endings, and a CR alone
-    ends a line too. CR CR LF is one ending: Python's csv module often writes that on Windows.
+    Text with such a mark, or else in the given ``encoding``, becomes UTF-8. Other bytes pass unchanged, since they may
+    be binary. With ``is_text`` they can't be, so their NUL bytes show UTF-16 or UTF-32.
+
+    With ``keeps_ends``, lines keep their endings, and a CR alone ends a line too. CR CR LF is one ending: Python's csv
+    module often writes that on Windows.
     """
 
     def __init__(
-        self, max_line_bytes: int = MAX_LINE_BYTES, *, encoding: str | None = None, keeps_ends: bool = False
+        self,
+        max_line_bytes: int = MAX_LINE_BYTES,
+        *,
+        encoding: str | None = None,
+        is_text: bool = False,
+        keeps_ends: bool = False,
     ) -> None:
         #: How many lines have been cut, which is also the last one's number.
         self.count = 0
         self._max_line_bytes = max_line_bytes
         self._start: bytes | None = b""  # held back until the encoding is known
-        self._given_encoding = encoding
+        self._encoding = encoding or "utf-8"
+        self._is_given = encoding is not None
+        self._is_text = is_text
         self._keeps_ends = keeps_ends
-        self._encoding = UTF_8
         self._decoder: codecs.IncrementalDecoder | None = None
         self._begun = bytearray()
 
@@ -73,33 +76,33 @@ class LineSplitter:
     def as_utf8(self, chunk: bytes, *, is_last: bool) -> bytes:
         """The first step of `feed`, for text that may not consist of lines. Raises UnreadableText."""
         if self._start is not None:
-            self._start += chunk
-            encoding = self._find_encoding(self._start, is_whole=is_last)
-            if encoding is None:
+            chunk = self._start = self._start + chunk
+            may_tell_more = self._is_text or any(mark.startswith(chunk) for mark in MARKS)
+            if may_tell_more and len(chunk) < START_BYTES and not is_last:
                 return b""
-            chunk = self._start.removeprefix(_MARKS.get(encoding, b""))
+
             self._start = None
-            self._encoding = encoding
-            self._decoder = None if encoding == UTF_8 else codecs.getincrementaldecoder(encoding)()
+            self._open_decoder(chunk)
+            chunk = chunk.removeprefix(codecs.BOM_UTF8)
 
         if self._decoder is None:
             return chunk
 
         try:
             return self._decoder.decode(chunk, is_last).encode()
-        except UnicodeDecodeError as error:
-            number = self.count + error.object[: error.start].decode(self._encoding, "replace").count("\n") + 1
-            if self._encoding == self._given_encoding:
-                raise UnreadableText(f"line {number} isn't {self._encoding}: try another --encoding") from None
-            raise UnreadableText(f"the text begins as {self._encoding}, but line {number} isn't valid in it") from None
-        except UnicodeError:
-            raise UnreadableText(f"the text isn't {self._encoding}: try another --encoding") from None
+        except UnicodeError as error:
+            before = error.object[: error.start] if isinstance(error, UnicodeDecodeError) else b""
+            number = self.count + before.decode(self._encoding, "replace").count("\n") + 1
+            raise UnreadableText(f"line {number} {undecodable(self._encoding)}") from None
 
-    def _find_encoding(self, start: bytes, *, is_whole: bool) -> str | None:
-        if self._given_encoding is None or start.startswith(tuple(_MARKS.values())):
-            return _encoding(start, is_whole=is_whole)
-        may_become_mark = not is_whole and any(mark.startswith(start) for mark in _MARKS.values())
-        return None if may_become_mark else self._given_encoding
+    def _open_decoder(self, start: bytes) -> None:
+        if start.startswith(MARKS) or (self._is_text and not self._is_given):
+            self._encoding = json.detect_encoding(start)
+            is_needed = not self._encoding.startswith("utf-8")
+        else:
+            is_needed = self._is_given
+
+        self._decoder = codecs.getincrementaldecoder(self._encoding)() if is_needed else None
 
     def split(self, data: bytes, *, is_last: bool) -> Iterator[list[bytes]]:
         """The second step of `feed`: yield lists of the lines that `as_utf8` has returned. Raises UnreadableText."""
@@ -160,13 +163,15 @@ def _join_double_crs(pieces: list[bytes]) -> list[bytes]:
 
 def decode(content: bytes) -> str:
     """The text of a whole file. Each line ends in LF. Raises UnreadableText."""
-    splitter = LineSplitter()
-    plain = b"".join(line + b"\n" for part in (splitter.feed(content), splitter.finish()) for line in part)
+    encoding = json.detect_encoding(content)
     try:
-        return plain.decode().replace("\r", "\n")  # a lone CR ends a line too, though not in `LineSplitter`
+        text = content.decode(encoding)
     except UnicodeDecodeError as error:
-        number = plain.count(b"\n", 0, error.start) + 1
+        number = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
         raise UnreadableText(f"line {number} is not UTF-8 text: save the file as UTF-8") from None
+
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    return text if not text or text.endswith("\n") else text + "\n"
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
@@ -219,48 +224,3 @@ def expand_path(text: str) -> str:
         if first.startswith("~"):
             raise UnreadableText(f"there is no home folder for {first[:40]!r}: write the path in full")
     return first.rstrip("/") + slash + rest if slash else first
-
-
-def _encoding(start: bytes, *, is_whole: bool) -> str | None:
-    """The encoding of a stream that begins like this. None if it takes more bytes to tell. Raises UnreadableText."""
-    for encoding, mark in _MARKS.items():
-        if start.startswith(mark):
-            return encoding
-        if mark.startswith(start) and not is_whole:
-            return None
-
-    start = start[:SAMPLE_BYTES]
-    end = start.find(b"\n", len(start) - len(start.lstrip(b"\r\n\0")))
-    # A typed or piped line of plain text must not wait for the next one. ESC starts a colour.
-    if end >= 0 and _is_text(start[:end].replace(b"\x1b", b"").decode(errors="surrogateescape")):
-        return UTF_8
-
-    wanted_bytes = SAMPLE_BYTES if end < 0 else min(end + 4, SAMPLE_BYTES)  # a whole newline in any encoding
-    if len(start) < wanted_bytes and not is_whole:
-        return None
-    return _encoding_without_mark(start[:wanted_bytes])
-
-
-def _encoding_without_mark(sample: bytes) -> str:
-    """Recognise UTF-16 and UTF-32 by the zero bytes of their ASCII characters."""
-    suspected = None
-    for encoding in _MARKS:
-        try:
-            text = codecs.getincrementaldecoder(encoding)().decode(sample)
-        except UnicodeDecodeError:
-            continue
-
-        if encoding == UTF_8 or len(text) < 2 or not _is_text(text):
-            continue
-        if 2 * sum(map(str.isascii, text)) > len(text):
-            return encoding
-        if text.rfind("\n") >= MIN_SUSPICIOUS_CHARACTERS:
-            suspected = encoding
-
-    if suspected:
-        raise UnreadableText(f"the text looks like {suspected} without a byte order mark: save it as UTF-8")
-    return UTF_8
-
-
-def _is_text(text: str) -> bool:
-    return text.translate(_WHITESPACE).isprintable()

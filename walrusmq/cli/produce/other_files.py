@@ -1,0 +1,38 @@
+"""Recognises the files that would be cut into meaningless lines. No I/O."""
+
+from __future__ import annotations
+
+import json
+
+from walrusmq.runtime.text.saved_text import MARKS, UnreadableText
+
+GZIP = b"\x1f\x8b\x08"
+PACKINGS = {
+    b"PK\x03\x04": "a zip file or a spreadsheet: unpack it, or save it as CSV",
+    b"\xd0\xcf\x11\xe0": "a spreadsheet: save it as CSV",
+    b"\x28\xb5\x2f\xfd": "packed with zstd: unpack it",
+    b"\xfd7zXZ\x00": "packed with xz: unpack it",
+    **{b"BZh%d1AY&SY" % level: "packed with bzip2: unpack it" for level in range(1, 10)},
+    GZIP: "packed with gzip twice: unpack it",
+    b"PAR1\x15": "a Parquet file: convert it to JSON lines or CSV",
+    b"Obj\x01": "an Avro file: convert it to JSON lines",
+}
+"""By their first bytes."""
+TAR_MARKS = (b"ustar\x00", b"ustar  \x00")
+TAR_MARK_AT = 257
+
+
+def refuse_packed(start: bytes) -> None:
+    """Raise UnreadableText if the input begins as an archive or a spreadsheet does."""
+    packing = next((name for mark, name in PACKINGS.items() if start.startswith(mark)), None)
+    if start.startswith(TAR_MARKS, TAR_MARK_AT):
+        packing = "a tar archive: unpack it"
+    if packing:
+        raise UnreadableText(f"the input is {packing}. --file sends it as one record")
+
+
+def unmarked_encoding(start: bytes) -> str | None:
+    """UTF-16 or UTF-32, if lines without a byte order mark look so. They could also be binary."""
+    encoding = json.detect_encoding(start)
+    is_wide = encoding != "utf-8" and not start.startswith(MARKS)
+    return encoding if is_wide and "\n".encode(encoding) in start else None
