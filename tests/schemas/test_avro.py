@@ -436,8 +436,6 @@ RENAMED = record(field("old", "int", aliases=["a"]), field("a", "int", default=7
         (PRICE, "string", "12.50", Decimal("12.50")),
         (["null", PRICE], ["null", "string"], "-0.125", Decimal("-0.125")),
         ("string", PRICE, Decimal("11.06"), "11.06"),
-        (PRICE, "bytes", b"\x04R", Decimal("11.06")),
-        (PRICE, "bytes", b"060", Decimal("31596.00")),
         (PRICE, PRICE, Decimal("0.49"), Decimal("0.49")),
         ("bytes", PRICE, Decimal("11.06"), b"\x04R"),
         (logical("timestamp-nanos", "long"), logical("timestamp-nanos", "long"), 5, 5),
@@ -460,7 +458,8 @@ def test_a_reader_gets_promotions_aliases_and_defaults(reader, writer, value, wa
         (logical("timestamp-millis", "long"), logical("date", "int"), 1, "can't read the writer's date"),
         (PRICE, "string", "12,50", "decimal can't read the writer's text '12,50'"),
         (PRICE, "bytes", b"12.50", "decimal can't read the writer's bytes"),
-        (PRICE, "bytes", b"9.99", "decimal can't read the writer's bytes"),
+        (PRICE, "bytes", b"120", "decimal can't read the writer's bytes"),
+        (PRICE, "bytes", b"\x04R", "decimal can't read the writer's bytes"),
         ("string", logical("big-decimal", "bytes"), b"a", "string can't read the writer's big-decimal"),
         (logical("timestamp-nanos", "long"), logical("timestamp-millis", "long"), NOON, "the writer's timestamp-mil"),
         (logical("timestamp-millis", "long"), logical("timestamp-nanos", "long"), 5, "the writer's timestamp-nanos"),
@@ -491,6 +490,26 @@ def test_what_a_reader_cannot_take_is_refused_with_its_field(reader, writer, val
 def test_each_changed_logical_type_is_named_once(old, new, change):
     changes = parse(record(field("a", new))).logical_changes(parse(record(field("a", old))))
     assert [each.reason for each in changes] == ([f"It changes from {change}."] if change else [])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_breaking"),
+    [
+        ("bytes", PRICE, True),
+        ("string", PRICE, True),
+        (PRICE, "bytes", True),
+        (PRICE, PRICE | {"scale": 3}, True),
+        (PRICE, PRICE | {"precision": 3}, True),
+        (logical("timestamp-millis", "long"), logical("timestamp-micros", "long"), True),
+        (logical("local-timestamp-millis", "long"), logical("timestamp-millis", "long"), True),
+        (PRICE, PRICE | {"precision": 99}, False),
+        ("long", logical("timestamp-millis", "long"), False),
+        (logical("uuid", "string"), "string", False),
+    ],
+)
+def test_a_changed_logical_type_breaks_unless_the_stored_values_keep_their_meaning(old, new, is_breaking):
+    (change,) = parse(record(field("a", new))).logical_changes(parse(record(field("a", old))))
+    assert change.rule.startswith("BREAKING") == is_breaking
 
 
 def test_a_default_has_the_form_of_a_written_value_and_is_never_shared():

@@ -21,11 +21,11 @@ $ schemas check orders.avsc
 | orders.avsc is not compatible with orders-value
 |   The new schema can't read data of version 1: orders.id: The reader's string can't read the writer's int (TYPE_MISMATCH). Use a union of both types. Keep the type, or add a field of another name with a default.
 |   The compatibility level is BACKWARD.
-! Warning: version 1, orders.day: It changes from date to int. Readers may refuse or misread the records of the other version. To be safe, add a field of another name.
+! Warning: version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same.
 = exit 1
 $ schemas check orders.avsc --json
-| {"subject": "orders-value", "compatible": false, "problems": ["The new schema can't read data of version 1: orders.id: The reader's string can't read the writer's int (TYPE_MISMATCH). Use a union of both types. Keep the type, or add a field of another name with a default.", "The compatibility level is BACKWARD."], "warnings": ["version 1, orders.day: It changes from date to int. Readers may refuse or misread the records of the other version. To be safe, add a field of another name."]}
-! Warning: version 1, orders.day: It changes from date to int. Readers may refuse or misread the records of the other version. To be safe, add a field of another name.
+| {"subject": "orders-value", "compatible": false, "problems": ["The new schema can't read data of version 1: orders.id: The reader's string can't read the writer's int (TYPE_MISMATCH). Use a union of both types. Keep the type, or add a field of another name with a default.", "The compatibility level is BACKWARD."], "warnings": ["version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same."]}
+! Warning: version 1, orders.day: It changes from date to int. Check that the stored values of both versions mean the same.
 = exit 1
 >>> avro("orders", id="long"); file("audit.schema.json", '{\n\t"type": "object"\n}')
 $ schemas register orders.avsc --json

@@ -249,7 +249,7 @@ def test_a_problem_that_the_check_finds_itself_reads_as_sentences(run):
     assert "has int32 (FIELD_SCALAR_KIND_CHANGED). Keep" in run(f"schemas check {file}")[1].splitlines()[-1]
 
 
-def test_a_changed_logical_type_passes_the_check_with_a_warning(run):
+def test_a_logical_type_that_old_records_dont_survive_fails_the_check_and_can_be_registered(run):
     def write(kind, name):
         placed = {"name": "placed", "type": {"type": kind, "logicalType": name}}
         Path("orders.avsc").write_text(json.dumps({"type": "record", "name": "Order", "fields": [placed]}))
@@ -259,7 +259,12 @@ def test_a_changed_logical_type_passes_the_check_with_a_warning(run):
     assert run("schemas check orders.avsc")[::2] == (0, "")
 
     write("long", "timestamp-millis")
-    code, output, errors = run("schemas check orders.avsc --json")
-    (warning,) = json.loads(output)["warnings"]
-    assert warning.startswith("version 1, Order.placed: It changes from date to timestamp-millis.")
-    assert (code, json.loads(output)["compatible"], errors) == (0, True, f"Warning: {warning}\n")
+    code, output, _ = run("schemas check orders.avsc --json")
+    (problem,) = json.loads(output)["problems"]
+    assert problem.startswith("version 1, Order.placed: It changes from date to timestamp-millis.")
+    assert (code, json.loads(output)["compatible"]) == (1, False)
+    assert run("schemas register orders.avsc")[0] == 0
+
+    write("long", "none")
+    code, _, errors = run("schemas check orders.avsc")
+    assert (code, errors[:9]) == (0, "Warning: ")

@@ -13,6 +13,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.registries import named_registry, named_url, registry_options, schema_errors
 from walrusmq.cli.output.terminal import show_document, show_line
 from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
+from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.cli.parsing.paths import ExpandedPath
 from walrusmq.runtime.text.plurals import counted
 
@@ -127,7 +128,9 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     """Exit with 0 only if a file is compatible with its subject.
 
     Nothing is registered. An unknown subject passes if you name it with --subject, and is otherwise an error.
-    A changed logical type of Avro, such as a date that becomes a timestamp, gets a warning, and passes.
+
+    Unlike a registry, it also fails if old records don't survive a changed logical type of Avro, as when a date
+    becomes a timestamp. `schemas register` takes such a file all the same.
     """
     from walrusmq.cli.schemas.compatibility import Check
     from walrusmq.client.registry.schema_files import read_schema
@@ -143,7 +146,8 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     checking = Check(registry)
     with schema_errors():
         problems = await checking.problems(name, read)
-    warnings = [] if is_new else await checking.warnings(name, read)
+    breaking, warnings = ([], []) if is_new else await checking.logical_changes(name, read)
+    problems += breaking
 
     told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
     show_result(
@@ -163,7 +167,7 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
 @click.option(
     "--permanent", is_flag=True, help="Erase a soft-deleted schema. Its records can then no longer be decoded."
 )
-@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
+@yes_option("Don't ask for confirmation.")
 @_options
 async def delete(subject: str, version: int | None, permanent: bool, yes: bool, as_json: bool) -> None:
     """Delete a subject, or one of its versions."""

@@ -7,8 +7,9 @@ from typing import Any
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import NO_SUBJECT, RegistryError, SchemaRegistry
 from walrusmq.client.registry.schema_files import SchemaFile
+from walrusmq.schemas.avro.logical_changes import RULE
 from walrusmq.schemas.formats import MissingExtra, schema_class
-from walrusmq.schemas.schema import InvalidSchema, Schema
+from walrusmq.schemas.schema import InvalidSchema, Problem, Schema
 
 
 class Check:
@@ -37,26 +38,34 @@ class Check:
                 found += [f"{name}: {problem}" for problem in await self._of_import(name, imported)]
         return found + await self._compare(subject, file)
 
-    async def warnings(self, subject: str, file: SchemaFile) -> list[str]:
-        """The logical types that an Avro file changes in an existing subject. These never change the verdict."""
+    async def logical_changes(self, subject: str, file: SchemaFile) -> tuple[list[str], list[str]]:
+        """The logical types that an Avro file changes in an existing subject: as problems, and as mere warnings."""
+        problems: list[str] = []
+        warnings: list[str] = []
         if file.schema_type != "AVRO":
-            return []
+            return problems, warnings
 
         try:
-            return await self._logical_changes(subject, file)
+            level = await self._registry.level(subject)
+            for version in await self._compared_versions(subject, level):
+                for change in await self._changes_since(subject, version, file):
+                    is_problem = change.rule != RULE and level != "NONE"
+                    text = f"version {version}, {change.field}: {change.reason} {change.way_out}"
+                    (problems if is_problem else warnings).append(text)
         except (RegistryError, InvalidSchema, MissingExtra) as error:
-            return [f"the logical types weren't compared: {error}"]
+            problems.append(f"the logical types can't be compared: {error}")
 
-    async def _logical_changes(self, subject: str, file: SchemaFile) -> list[str]:
-        found = []
-        for version in await self._compared_versions(subject, await self._registry.level(subject)):
-            text = (await self._registry.version(subject, version)).schema
-            may_have_any = "logicalType" in text.text + file.text or text.references or file.imports
-            if text.schema_type == "AVRO" and may_have_any:
-                new: Any = self._parse(file)
-                for change in new.logical_changes(await parsed(self._registry, text)):
-                    found.append(f"version {version}, {change.field}: {change.reason} {change.way_out}")
-        return found
+        return problems, warnings
+
+    async def _changes_since(self, subject: str, version: int, file: SchemaFile) -> list[Problem]:
+        text = (await self._registry.version(subject, version)).schema
+        may_have_any = "logicalType" in text.text + file.text or text.references or file.imports
+        if text.schema_type != "AVRO" or not may_have_any:
+            return []
+
+        new: Any = self._parse(file)
+        changes: list[Problem] = new.logical_changes(await parsed(self._registry, text))
+        return changes
 
     async def _compared_versions(self, subject: str, level: str) -> list[int]:
         versions = sorted(await self._registry.versions(subject))

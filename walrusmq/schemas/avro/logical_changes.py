@@ -10,17 +10,23 @@ from walrusmq.schemas.avro.model import Type
 from walrusmq.schemas.schema import Problem
 
 RULE = "LOGICAL_TYPE_CHANGE"
-_WAY_OUT = "Readers may refuse or misread the records of the other version. To be safe, add a field of another name."
+BREAKING_RULE = "BREAKING_LOGICAL_TYPE_CHANGE"
+"""Old records don't survive the change: a reader refuses them, or takes their stored value for another one."""
+_WAYS_OUT = {
+    RULE: "Check that the stored values of both versions mean the same.",
+    BREAKING_RULE: "Readers refuse or misread the records of the other version: add a field of another name.",
+}
+_BINARY = ("decimal", "big-decimal", "duration")
 
 
 def find_changes(old: Type, new: Type, path: str) -> Iterator[Problem]:
-    """Either schema may be the reader, since a union's branch may be chosen in only one direction."""
-    seen: set[Problem] = set()
+    """The breaking changes come first. Either schema may be the reader, since each may choose other union branches."""
+    found: dict[Problem, None] = {}
     for reader, writer in (new, old), (old, new):
-        for problem in _Changes(is_reader_new=reader is new).problems(reader, writer, path):
-            if problem.rule == RULE and problem not in seen:
-                seen.add(problem)
-                yield problem
+        problems = _Changes(is_reader_new=reader is new).problems(reader, writer, path)
+        found |= dict.fromkeys(problem for problem in problems if problem.rule in _WAYS_OUT)
+
+    yield from sorted(found, key=lambda problem: problem.rule != BREAKING_RULE)
 
 
 class _Changes(Comparison):
@@ -35,8 +41,18 @@ class _Changes(Comparison):
         if is_readable and _spelled(reader) != _spelled(writer):
             old, new = (writer, reader) if self._is_reader_new else (reader, writer)
             reason = f"It changes from {_spelled(old) or old} to {_spelled(new) or new}."
-            yield Problem(RULE, path, reason, _WAY_OUT)
+            rule = RULE if _is_survived(old, new) else BREAKING_RULE
+            yield Problem(rule, path, reason, _WAYS_OUT[rule])
         yield from super().problems(reader, writer, path, depth)
+
+
+def _is_survived(old: Type, new: Type) -> bool:
+    """A decimal may gain digits, and a number or a text may gain or lose a meaning. A new unit or scale changes it."""
+    names = declared_type(old), declared_type(new)
+    if names == ("decimal", "decimal"):
+        has_same_scale = old.extras.get("scale", 0) == new.extras.get("scale", 0)
+        return bool(has_same_scale and old.extras["precision"] <= new.extras["precision"])
+    return None in names and not any(name in _BINARY for name in names)
 
 
 def _spelled(type_: Type) -> str | None:

@@ -21,8 +21,6 @@ from walrusmq.schemas.limits import Budget
 
 _BINARY = ("decimal", "big-decimal", "duration")
 """The logical types whose bytes are no text, and mean nothing without their type."""
-_SPELLED_NUMBER = re.compile(rb"[-+0-9][0-9.,]{2,}[0-9]")
-"""Fewer than one in 100,000 decimals of four bytes look like this. With three, many prices would, such as 31596.00."""
 _DIGITS = re.compile(rf"[-+]?[0-9]{{1,{logical.MAX_PRECISION}}}(?:\.[0-9]{{1,{logical.MAX_PRECISION}}})?")
 
 
@@ -60,13 +58,7 @@ class Resolver(Decoder):
         if _is_text(writer) and logical.logical_type(reader) == "decimal":
             return self._decimal_in_text()
 
-        meaning = _meaning(reader, writer)
-        value = self._promoted(reader, writer)
-        if _takes_plain_bytes(reader, writer) and _SPELLED_NUMBER.fullmatch(value):
-            raise TypeMismatch(
-                f"the reader's decimal can't read the writer's {writer}, which spell {shown(value.decode())}"
-            )
-        return self._presented(meaning, value)
+        return self._presented(_meaning(reader, writer), self._promoted(reader, writer))
 
     def _decimal_in_text(self) -> Decimal | str:
         text = self._string()
@@ -158,13 +150,13 @@ def _meaning(reader: Type, writer: Type) -> Type:
     """The type that says what a stored value means. Raises ``TypeMismatch`` if the reader's would change that.
 
     If both have a logical type, only the writer's knows the unit or the scale: 12.50 must not become 1.250. A reader
-    may give a meaning to a plain number or to plain bytes, but not to text.
+    may give a meaning to a plain number, but never makes a decimal of plain bytes: any bytes would give some number.
     """
     wanted = logical.declared_type(reader)
     written = logical.declared_type(writer)
     if wanted is None and not (written in _BINARY and reader.kind == "string"):
         return reader
-    if written is None and not (wanted in _BINARY and writer.kind == "string"):
+    if written is None and wanted != "decimal" and not (wanted in _BINARY and writer.kind == "string"):
         return reader
 
     converted = logical.logical_type(reader), logical.logical_type(writer)
@@ -172,10 +164,6 @@ def _meaning(reader: Type, writer: Type) -> Type:
     if wanted == written or (len(families) == 1 and None not in families):
         return writer
     raise TypeMismatch(f"the reader's {wanted or reader} can't read the writer's {written or writer}")
-
-
-def _takes_plain_bytes(reader: Type, writer: Type) -> bool:
-    return logical.logical_type(reader) == "decimal" and logical.declared_type(writer) is None
 
 
 def _is_text(type_: Type) -> bool:
