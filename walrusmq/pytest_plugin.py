@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from importlib.machinery import PathFinder
 from typing import TYPE_CHECKING, Any
 
@@ -231,6 +232,11 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
                 report.sections.append((fixture, broker.summary()))
             except Exception as error:
                 report.sections.append((fixture, f"can't inspect {broker!r}: {error}"))
+
+        if broker is not None and hasattr(type(broker), "_check_faults") and not report.passed:
+            # The test has ended before its faults could happen. The log reports a broker that is dead or stuck.
+            with suppress(RuntimeError, TimeoutError):
+                broker._check_faults(has_failed=True)
 
     if sys.modules.get("walrusmq.testing"):
         from walrusmq.testing.strict.report import add_notes

@@ -26,7 +26,7 @@ class Child:
 
     def __init__(self):
         self.calls = []
-        self.results = {"id_and_addresses": (7, {"listen": "h:1", "internal.listen": "h:2"}), "missed_faults": []}
+        self.results = {"id_and_addresses": (7, {"listen": "h:1", "internal.listen": "h:2"})}
         self.release = Mock()
 
     def call(self, verb, target, name, *arguments):
@@ -149,8 +149,7 @@ def test_a_cluster_has_up_to_nine_nodes_and_a_port_for_each_or_none(nodes, ports
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_the_end_of_a_block_stops_checks_the_faults_and_warns_only_after_a_success(child, recwarn, has_failed):
-    child.results["missed_faults"] = ["fail()"]
+def test_the_end_of_a_block_stops_and_checks_the_faults(child, has_failed):
     with pytest.raises(KeyError) if has_failed else nullcontext(), Broker() as broker:
         with pytest.raises(RuntimeError, match="this broker is already running"):
             broker.start()
@@ -159,9 +158,6 @@ def test_the_end_of_a_block_stops_checks_the_faults_and_warns_only_after_a_succe
 
     broker.stop()
     assert child.calls == [("start", (), {}), ("stop", (), {}), ("check_faults", (), {"has_failed": has_failed})]
-    assert [(str(each.message)[:14], each.filename) for each in recwarn] == [("fail() has hit", __file__)] * (
-        not has_failed
-    )
 
 
 def test_a_start_that_fails_stops_the_broker_and_keeps_its_own_error(child):

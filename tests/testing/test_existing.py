@@ -25,6 +25,7 @@ from walrusmq.testing.spared import SPARED
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.walrus(assert_faults_used=False)
 def test_an_open_consumer_does_not_stop_the_clean_up(walrus: Broker, protocol: str) -> None:
     walrus.create_topic("earlier")
     config = {"group.id": "billing", "group.protocol": protocol, "auto.offset.reset": "earliest", "log_level": 0}
@@ -67,6 +68,7 @@ def join(broker: Broker, group: str, topic: str, protocol: str = "classic") -> C
 
 
 @pytest.mark.medium
+@pytest.mark.walrus(assert_faults_used=False)
 def test_among_other_users_only_new_names_that_the_test_has_given_are_deleted(walrus: Broker) -> None:
     walrus.send("earlier", b"42")
     with ExistingBroker(walrus.bootstrap_servers, has_other_users=True) as existing:

@@ -86,6 +86,20 @@ def test_the_fixture_works_in_an_async_test(tmp_path: Path, plugin: str) -> None
 
 
 @pytest.mark.slow
+def test_a_fault_that_never_happens_fails_a_test_that_would_pass_and_no_other(tmp_path: Path) -> None:
+    (tmp_path / "test_faults.py").write_text(
+        "import pytest\n"
+        "@pytest.mark.parametrize('end', [print, pytest.fail, pytest.skip])\n"
+        "def test_it(walrus, end):\n"
+        "    walrus.fail('Produce', error='INVALID_RECORD', topic='order')\n"
+        "    end('the end')\n"
+    )
+    said = report(tmp_path)
+    assert "ERROR at teardown of test_it[print]" in said
+    assert "1 failed, 1 passed, 1 skipped, 1 error" in said
+
+
+@pytest.mark.slow
 def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
     (tmp_path / "test_failure.py").write_text(
         "def test_it_is_announced(walrus):\n"

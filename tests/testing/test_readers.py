@@ -16,6 +16,7 @@ def orders(walrus):
 
 
 @pytest.mark.parametrize("kind", ["classic", "consumer", "share"])
+@pytest.mark.walrus(assert_faults_used=False)
 def test_a_group_that_begins_at_the_end_gets_the_next_record(walrus, kind):
     walrus.delay("ListOffsets", 0.3, times=None)  # the group is Stable long before it knows where to begin
     config = {} if kind == "share" else {"group.protocol": kind}

@@ -37,7 +37,8 @@ class Broker(Controls):
             they need.
         tls: Whether the port uses TLS. The certificates are created for you.
         acls: Access rules. Clients may then do only what these rules allow.
-        assert_faults_used: If true, leaving the ``with`` block raises if an injected fault was never triggered.
+        assert_faults_used: By default, ``reset`` and the end of the ``with`` block raise if an injected fault has never
+            happened. True demands each fault's whole number of ``times``, and False demands nothing.
         strict: Whether it is as slow and as strict as Kafka can be. By default, it is if pytest has
             ``--walrus-strict``.
         strict_except: The delays that a strict broker leaves out, such as ``["new-topics"]``. By default, those of
@@ -57,7 +58,7 @@ class Broker(Controls):
         users: Mapping[str, str] | None = None,
         tls: bool = False,
         acls: Iterable[Acl | list[Acl]] | None = None,
-        assert_faults_used: bool = False,
+        assert_faults_used: bool | None = None,
         strict: bool | None = None,
         strict_except: str | Iterable[str] | None = None,
         **settings: object,

@@ -17,7 +17,6 @@ from walrusmq.testing.crashes.crash_test import CrashTest
 from walrusmq.testing.crashes.options import REGISTRY_VARIABLE, Options, checked_command
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.faults.planned_fault import Fault, Request
-from walrusmq.testing.hints import hint
 from walrusmq.testing.process.child import LOG
 from walrusmq.testing.process.handles import Handle, RemoteClock, RemoteFault, RemoteUndo, handle_of
 from walrusmq.testing.process.unpatched import InThread
@@ -97,22 +96,18 @@ class Controls(Waits):
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         has_failed = error_type is not None
-        try:
-            missed_faults = [] if has_failed else self._missed_faults()
-        finally:
-            self.stop()
-
-        if self._handle.is_reachable:
-            self._remote.check_faults(has_failed=has_failed)
-        _warn_of_missed_faults(missed_faults)
+        self.stop()
+        self._check_faults(has_failed=has_failed)
 
         has_unused_check = not all(check.was_entered for check in self._checks)
         self._checks = []
         if has_unused_check and not has_failed:
             raise AssertionError("nothing was checked: assert_at_least_once needs a `with` block that sends a record")
 
-    def _missed_faults(self) -> list[str]:
-        return self._handle.attributes.missed_faults if self._handle.is_reachable else []
+    def _check_faults(self, *, has_failed: bool) -> None:
+        """Drop the planned faults. Raises AssertionError if one hasn't happened, unless the test has failed."""
+        if self._handle.is_reachable:
+            self._remote.check_faults(has_failed=has_failed)
 
     async def __aenter__(self) -> Self:
         starting = InThread(self.start)
@@ -475,10 +470,9 @@ class Controls(Waits):
         """Delete all topics, groups, schemas, quotas and planned faults, and abort open transactions.
 
         Clients stay connected. They may remember schemas by their ids, so old schema ids aren't reused.
+        Raises AssertionError afterwards if a planned fault has never happened.
         """
-        missed_faults = self._missed_faults()
         self._remote.reset()
-        _warn_of_missed_faults(missed_faults)
 
     def fail(
         self,
@@ -610,11 +604,6 @@ def warn_of_data_dir(settings: Mapping[str, object]) -> None:
     """Warn that the setting ``data_dir`` is ignored, if the test has passed it."""
     if "data_dir" in settings or "data.dir" in settings:
         logger.warning("data_dir is ignored: a test broker has a temporary folder. `walrusmq serve` keeps its data")
-
-
-def _warn_of_missed_faults(calls: list[str]) -> None:
-    for call in calls:
-        hint(f"{call} has hit no request: check the names that it is aimed at", stacklevel=3)
 
 
 def _past_the_proxy(url: str) -> str:

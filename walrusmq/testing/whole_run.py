@@ -86,6 +86,7 @@ def session_broker(config: pytest.Config) -> Iterator[Broker]:
             yield broker
     elif _BROKER in config.stash:
         yield config.stash[_BROKER]
+        config.stash[_BROKER]._check_faults(has_failed=False)
     elif _PORTS not in config.stash:
         broker = Broker(**_settings(config))
         broker._share_among_tests()

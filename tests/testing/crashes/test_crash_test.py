@@ -156,9 +156,8 @@ def test_a_cluster_gives_both_verdicts():
 
 
 @pytest.mark.soak
-def test_a_stall_that_blocks_nothing_gets_a_warning():
-    with pytest.warns(UserWarning, match="stall had no effect"):
-        assert verdict(service("assigned_with_commits"), stall=nullcontext, stall_for=5) is None
+def test_a_stall_that_blocks_nothing_fails_the_test():
+    assert "stall had no effect" in verdict(service("assigned_with_commits"), stall=nullcontext, stall_for=5)
 
 
 @pytest.mark.parametrize(

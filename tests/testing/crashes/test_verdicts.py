@@ -4,7 +4,7 @@ import asyncio
 import re
 import sys
 import warnings
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 
 import pytest
@@ -474,23 +474,24 @@ class Partial(Service):
 
 
 @pytest.mark.medium
+def test_a_stall_that_blocks_nothing_gives_no_verdict(crash):
+    _, verdict, _ = crash(Service(outputs=()), stall=nullcontext, stall_for=12)
+    assert "no verdict: stall had no effect" in verdict
+
+
+@pytest.mark.medium
 def test_a_pass_warns_of_all_that_it_has_not_covered(broker, crash, monkeypatch):
     def refuse(process, signal):
         raise OSError("no console")
 
-    @contextmanager
-    def no_stall():
-        yield
-
     monkeypatch.setattr(Process, "send_signal", refuse)
     broker.create_topic("in", partitions=3)
-    _, verdict, warned = crash(Partial(outputs=()), key=str, headers=lambda n: {"n": str(n)}, stall=no_stall)
+    _, verdict, warned = crash(Partial(outputs=()), key=str, headers=lambda n: {"n": str(n)})
 
     assert verdict.startswith("no input was lost")
     assert warned == [
-        "stall had no effect: all inputs that were sent during it got their results",
-        *["SIGTERM didn't reach the service: no console"] * 2,
-        *["Ctrl-C didn't reach the service: no console"] * 2,
+        "SIGTERM didn't reach the service: no console",
+        "Ctrl-C didn't reach the service: no console",
         "the service doesn't read the partitions [1, 2] of 'in'",
     ]
     assert all(each.key == each.value == each.header("n") for each in broker.records("in"))

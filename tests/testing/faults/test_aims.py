@@ -1,7 +1,5 @@
 """A fault that is aimed at a topic, a partition, a group or a client hits nothing else."""
 
-import warnings
-
 import pytest
 from aiokafka import AIOKafkaConsumer
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
@@ -10,9 +8,6 @@ from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError as PythonError
 from support.clients.kafka_python import WITHOUT_GROUP
 from support.waiting import PATIENCE_S, eventually, until
-
-from walrusmq import blocking
-from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +34,7 @@ def consumer_of(walrus, group, **config):
         ({"client_id": "other", "topic": "audit"}, []),
     ],
 )
-@pytest.mark.filterwarnings("ignore:.* has hit no request")
+@pytest.mark.walrus(assert_faults_used=False)
 def test_the_other_batches_of_a_produce_request_are_stored(walrus, aim, failing):
     fault = walrus.fail("Produce", error="INVALID_RECORD", times=None, **aim)
     producer = KafkaProducer(
@@ -135,7 +130,7 @@ def test_requests_for_whole_topics_fail_for_one_of_them(walrus):
     assert admin.list_topics("orders", PATIENCE_S).topics["orders"].error is None
 
 
-@pytest.mark.filterwarnings("ignore:.* has hit no request")
+@pytest.mark.walrus(assert_faults_used=False)
 def test_delays_and_lost_connections_are_aimed_too(walrus):
     missed = [walrus.delay("Produce", 100, topic="audit"), walrus.drop_connection(client_id="other")]
     hit = walrus.drop_connection(topic="orders", partition=1)
@@ -153,30 +148,3 @@ def test_an_aim_that_could_never_hit_is_refused(walrus):
         walrus.drop_connection("Heartbeat", topic="orders")
     with pytest.raises(TypeError, match="topic must be text"):
         walrus.drop_connection(topic=["orders"])
-
-
-@pytest.mark.parametrize("is_reset", [False, True])
-def test_a_fault_for_a_misspelt_topic_gets_a_warning(is_reset, recwarn):
-    with Broker() as broker:
-        broker.delay("Produce", 0.01, topic="invoices")
-        broker.delay("Produce", 0.01, topic="invioces")
-        broker.delay("Fetch", 0.01)
-
-        with blocking.Producer(broker.bootstrap_servers) as producer:
-            producer.send("invoices", b"42")
-        if is_reset:
-            broker.reset()
-
-    (warning,) = [warning for warning in recwarn if warning.category is UserWarning]
-    assert "topic='invioces') has hit no request" in str(warning.message)
-    assert warning.filename == __file__
-
-
-@pytest.mark.parametrize(("action", "count"), [("error", 1), ("ignore", 0)])
-def test_the_warning_can_be_ignored_and_is_never_an_error(walrus, action, count):
-    walrus.delay("Produce", 0.01, topic="invioces")
-
-    with warnings.catch_warnings(record=True, action=action, category=UserWarning) as shown:
-        walrus.reset()
-
-    assert [warning.filename for warning in shown] == [__file__] * count

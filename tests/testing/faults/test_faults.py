@@ -6,6 +6,7 @@ import asyncio
 import gc
 import os
 import time
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -214,16 +215,29 @@ def test_a_fault_can_last_until_it_is_cancelled(walrus: Broker) -> None:
     assert delivered(walrus) is None
 
 
-def test_an_unused_fault_fails_the_test_with_assert_faults_used() -> None:
-    with pytest.raises(AssertionError, match=r"fail\('Fetch', error='OFFSET_OUT_OF_RANGE'\), used 0 of 2 times"):  # noqa: SIM117
-        with Broker(assert_faults_used=True) as broker:
-            broker.fail("Fetch", error="OFFSET_OUT_OF_RANGE", times=2)
-    with Broker() as broker:
-        broker.fail("Fetch", error="OFFSET_OUT_OF_RANGE")
+@pytest.mark.parametrize(
+    ("demand", "hits", "fails"), [(None, 0, True), (None, 1, False), (True, 1, True), (False, 0, False)]
+)
+def test_a_fault_that_has_not_happened_fails_the_test(demand, hits, fails) -> None:
+    failure = pytest.raises(AssertionError, match=rf"error='INVALID_RECORD'\), used {hits} of 2 times")
+    with failure if fails else nullcontext(), Broker(assert_faults_used=demand) as broker:
+        broker.fail("Produce", error="INVALID_RECORD", times=2)
+        producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+        for _ in range(hits):
+            producer.produce("orders", b"tea")
+        producer.flush()
+
+
+def test_a_reset_fails_for_a_fault_that_has_not_happened_and_still_resets(walrus: Broker) -> None:
+    walrus.send("orders", "tea")
+    walrus.fail("Produce", error="INVALID_RECORD", topic="order")
+    with pytest.raises(AssertionError, match="topic='order'"):
+        walrus.reset()
+    assert not walrus.records("orders")
 
 
 def test_an_unused_fault_does_not_mask_the_tests_own_exception() -> None:
-    with pytest.raises(TimeoutError), Broker(assert_faults_used=True) as broker:  # noqa: PT012
+    with pytest.raises(TimeoutError), Broker() as broker:  # noqa: PT012
         broker.fail("Fetch", error="OFFSET_OUT_OF_RANGE")
         raise TimeoutError
 

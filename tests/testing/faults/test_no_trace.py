@@ -43,7 +43,7 @@ async def answer(broker, request, version):
 
 @pytest.mark.medium
 async def test_no_fault_changes_a_later_answer():
-    with LocalBroker(offsets_topic_num_partitions=1) as broker:
+    with LocalBroker(offsets_topic_num_partitions=1, assert_faults_used=False) as broker:
         for topic in "tu":
             broker.create_topic(topic, partitions=2)
         broker.send("t", b"a", partition=0)

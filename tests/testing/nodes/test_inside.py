@@ -80,6 +80,7 @@ def test_a_consumer_rejoins_after_an_expired_session_or_a_rebalance(walrus: Brok
         assert (after.id == before.id) is (disturb == "rebalance")
 
 
+@pytest.mark.walrus(assert_faults_used=False)
 def test_send_stores_a_record_despite_injected_faults(walrus: Broker) -> None:
     walrus.fail("Produce", error="UNKNOWN_SERVER_ERROR")
     walrus.create_topic("orders", partitions=2)
@@ -155,7 +156,7 @@ def test_records_are_readable_across_a_rollover(walrus: Broker) -> None:
 
 def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
     """Its clients stay connected, since an application may share them between tests."""
-    with Broker() as shared:
+    with Broker(assert_faults_used=False) as shared:
         producer = Producer({"bootstrap.servers": shared.bootstrap_servers, "enable.idempotence": True})
         for test in range(RESETS):
             producer.produce("orders", str(test))

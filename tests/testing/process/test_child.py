@@ -205,6 +205,7 @@ def test_a_relative_path_starts_at_the_tests_working_folder(tmp_path: Path, monk
 
 
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))])
+@pytest.mark.walrus(assert_faults_used=False)
 def test_everything_survives_pickle_and_replica(walrus: Broker, duplicate) -> None:
     group = Group("billing", "Stable", (Member("billing", "1", "client", ()),), {})
     for result in (duplicate(walrus).send("orders"), walrus.records("orders")[0], group):

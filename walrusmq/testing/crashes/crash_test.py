@@ -204,7 +204,7 @@ class CrashTest:
 
         self._read_results()
         if not self._inputs.missing:
-            self.warnings.append("stall had no effect: all inputs that were sent during it got their results")
+            raise NoVerdict("stall had no effect, since all inputs that were sent during it got their results")
         self._kill_and_recover(Moment.STALLED)
 
     def _wait_in_stall(self) -> None:

@@ -136,7 +136,6 @@ def lost_commit_response(times: int | None, aim: RequestFilter) -> Fault:
 def _aimed(fault: Fault, aim: RequestFilter) -> Fault:
     aim.check(API_BY_KEY[fault.api_key].name)
     fault._is_aimed_at = aim.hits
-    fault._has_aim = aim != RequestFilter()
     return fault
 
 

@@ -65,7 +65,6 @@ class Fault:
         self.effect = effect
         self._applies = applies
         self._is_aimed_at: Callable[[Any, Any], bool] = lambda _request, _context: True
-        self._has_aim = False
         self._is_cancelled = False
         self._claims = itertools.count()
 

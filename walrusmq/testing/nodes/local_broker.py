@@ -40,7 +40,7 @@ class LocalBroker(LocalControls):
         users: Mapping[str, str] | None = None,
         tls: bool = False,
         acls: Iterable[Acl | list[Acl]] | None = None,
-        assert_faults_used: bool = False,
+        assert_faults_used: bool | None = None,
         strict: bool = False,
         strict_except: Iterable[str] = (),
         defaults: Mapping[str, object] | None = None,
@@ -78,10 +78,15 @@ class LocalBroker(LocalControls):
         self._host.close()
 
     def check_faults(self, *, has_failed: bool) -> None:
-        unused = [fault for fault in self._host.plan.faults if fault.is_unused]
-        self._host.plan.faults.clear()
-        if self._asserts_faults_used and unused and not has_failed:
-            raise AssertionError(f"planned faults didn't happen: {'; '.join(map(repr, unused))}")
+        faults = self._host.plan.faults
+        unused = [fault for fault in faults if (fault.is_unused if self._asserts_faults_used else not fault.used)]
+        faults.clear()
+
+        if unused and self._asserts_faults_used is not False and not has_failed:
+            raise AssertionError(
+                f"planned faults didn't happen: {'; '.join(map(repr, unused))}. "
+                "Check the names that they are aimed at, or pass assert_faults_used=False"
+            )
 
     @property
     def chosen_ports(self) -> set[int]:

@@ -93,13 +93,7 @@ class LocalControls(Contents):
 
     @abstractmethod
     def check_faults(self, *, has_failed: bool) -> None:
-        """Drop the planned faults. With ``assert_faults_used``, raise for unused faults unless the test has failed."""
-
-    @property
-    def missed_faults(self) -> list[str]:
-        """The calls that have aimed a fault at a topic, partition, group or client, and have never hit a request."""
-        planned = dict.fromkeys(fault for host in self._hosts for fault in host.plan.faults)
-        return [fault._text for fault in planned if fault._has_aim and not fault.used]
+        """Drop the planned faults. Raise for those that ``assert_faults_used`` demands, unless the test has failed."""
 
     @property
     def is_open(self) -> bool:
@@ -220,6 +214,12 @@ class LocalControls(Contents):
                 host.thread.resume()
 
     def reset(self) -> None:
+        try:
+            self.check_faults(has_failed=False)
+        finally:
+            self._empty()
+
+    def _empty(self) -> None:
         for host in self._open_hosts():
             host.forget_faults()
         self._ask_leaders(abort_transactions, of_topic(TRANSACTIONS_TOPIC))
