@@ -288,7 +288,8 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     if not add_scram:
         return
     from walrusmq.broker.data_folder import IDENTITY_NAME
-    from walrusmq.broker.settings import SettingError, Settings
+    from walrusmq.broker.settings import SettingError
+    from walrusmq.broker.settings.node_settings import load_for_tool
     from walrusmq.kafka_images.provisioning import formatted_users
     from walrusmq.kafka_images.settings import start_line
 
@@ -297,7 +298,7 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
         users.setdefault(name, []).append(credential)
 
     try:
-        folder = Settings.load({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
+        folder = load_for_tool({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
         if os.path.exists(os.path.join(folder, IDENTITY_NAME)):
             tell(f"{folder} is in use already, so --add-scram has no effect: use `walrusmq users add NAME`", err=True)
         else:
@@ -310,7 +311,7 @@ def _scram_user(text: str) -> tuple[str, Credential]:
     """Parse one ``--add-scram`` argument. Errors never quote it, since it contains a password."""
     from walrusmq.broker.metadata.users import check_hashing, checked_mechanism
     from walrusmq.protocol.errors import KafkaError
-    from walrusmq.protocol.scram import MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS, Credential
+    from walrusmq.protocol.scram import MIN_ITERATIONS, SCRAM_MECHANISMS, SINGLE_SALT_BYTES, Credential
 
     try:
         parsed = _SCRAM.fullmatch(text.strip())
@@ -321,7 +322,11 @@ def _scram_user(text: str) -> tuple[str, Credential]:
         name = given.get("name", "")
         iterations = int(given.get("iterations", MIN_ITERATIONS))
         mechanism = checked_mechanism(name.encode().decode(), SCRAM_MECHANISMS[parsed[1]])
-        salt = base64.b64decode(given["salt"], validate=True) if "salt" in given else secrets.token_bytes(SALT_BYTES)
+        salt = (
+            base64.b64decode(given["salt"], validate=True)
+            if "salt" in given
+            else secrets.token_bytes(SINGLE_SALT_BYTES)
+        )
         check_hashing(mechanism, iterations, salt)
 
         if "password" in given:
