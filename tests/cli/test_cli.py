@@ -118,7 +118,7 @@ def test_the_short_help_lists_common_settings_and_points_to_help_all(capsys: pyt
     ("words", "usual", "rare"),
     [
         ("produce", ["--input", "--file", "--json"], ["--delimiter", "--registry-user", "--tls-ca", "column_1"]),
-        ("consume", ["--follow", "--group", "--find"], ["--rack", "--registry-user", "--tls-ca", "10,000"]),
+        ("consume", ["--follow", "--group", "--find"], ["--rack", "--registry-user", "--tls-ca", "--in-order"]),
         ("topics list", ["--bootstrap"], ["--user", "--tls-ca"]),
         ("schemas list", ["--schema-registry"], ["--registry-user"]),
         ("copy", ["--from", "--to"], ["--from-user", "--to-tls-ca"]),

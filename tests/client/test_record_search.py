@@ -82,16 +82,16 @@ async def test_the_short_cut_finds_what_a_full_decoding_does(seed):
     data = b"".join(some_batch(chance, first) for first in range(0, 120, 3))
     everything = read(data)
 
-    filters = [RecordFilter(None, (), None, find=text) for text in [*WORDS, "0x03e9", "03 e9", '":1']]
-    filters.append(RecordFilter("1001", (), None))
+    filters = [RecordFilter((), (), None, find=text) for text in [*WORDS, "0x03e9", "03 e9", '":1']]
+    filters.append(RecordFilter(["1001"], (), None))
     for record in everything[:15]:
-        filters.append(RecordFilter(visible(record.key or b""), (), None))
-        filters.append(RecordFilter(None, record.headers, None, find=some_text(chance).swapcase()))
+        filters.append(RecordFilter([visible(record.key or b"")], (), None))
+        filters.append(RecordFilter((), record.headers, None, find=some_text(chance).swapcase()))
 
     for wanted in filters:
         assert await wanted.pick(read(data, wanted)) == await wanted.pick(everything)
     assert any(wanted.matched for wanted in filters)
-    assert 0 < len(read(data, RecordFilter(None, (), None, find="absent"))) < 10
+    assert 0 < len(read(data, RecordFilter((), (), None, find="absent"))) < 10
 
 
 def test_a_batch_that_names_a_schema_is_never_ruled_out():

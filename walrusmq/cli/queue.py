@@ -100,6 +100,7 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: Servers) -> int
             raise Failed(f"other readers have held {topic} for {ASSIGNMENT_TIMEOUT_S:.0f} s: try again") from None
         async for record in consumer.read(until="end"):
             await printer.print([record])
+            await printer.finish()
             return 0
     click.echo("EMPTY", err=True)
     return FAILED

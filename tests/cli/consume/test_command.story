@@ -149,12 +149,10 @@ $ consume wide --find '"A": 1' -k '{"a":1}'
 | 6
 ~ no bar
 
-## A time window looks ahead for latecomers
->>> limit("consume.time_window.LOOK_AHEAD_OFFSETS", 2); limit("consume.command.LOOK_AHEAD_OFFSETS", 2)
+## A time window includes latecomers, unless the times are said to be in order
 $ consume t --until 1h
 | a
 | b
-! Reading t-0 stopped after 2 newer records in a row. If older ones may follow, a later --until reads on.
 $ consume t --until now
 | a
 | b
@@ -164,13 +162,26 @@ $ consume t --until now
 >>> send("wide", "k", 1, ago_s=60); send("wide", "lmn", 1)
 $ consume wide --until 1s -p 0 --find c
 | c
->>> limit("consume.time_window.LOOK_AHEAD_OFFSETS", 4); before("Fetch", lambda: sleep(0.6))
+>>> before("Fetch", lambda: sleep(0.6))
 $ consume wide --until 1s -p 0
 | a
 | c
-! Timestamps are out of order in wide-0. Reading stopped after 2 newer records in a row: a later --until reads on.
-$ consume wide --until 1s -p 1
+$ consume wide --until 1s -p 0 --in-order
+| a
+$ consume wide --until 1s -p 0 --last 1
+| a
+| c
+$ consume wide --until 1s -p 0 -o 2
+| c
+$ consume wide --until 1s -p 1 -p 0 --in-order
+| a
 | k
+$ consume wide -p 1 -p 7
+! walrusmq consume: there is no partition 7: `walrusmq topics describe wide -b 127.0.0.1:19091` shows them
+= exit 1
+$ consume wide --in-order
+! walrusmq consume: --in-order needs --until (see `walrusmq consume --help`)
+= exit 2
 
 ## An open transaction is named if it holds records back
 >>> _ = await transaction("till", ("t", 0), ("wide", 1))
@@ -340,7 +351,18 @@ $ consume t -g billing -f
 >>> offsets("billing"); reader((9, 0))
 | t-0@2
 $ consume t -g billing -n 1
-= after 1 s
+! walrusmq consume: the pipe closed early, so group billing gets records again: --max N takes only some
+= exit 141 after 9 s
+>>> offsets("billing"); reader((70, 0))
+| t-0@2
+$ consume t -g billing -n 1
+! walrusmq consume: nothing has read the pipe for 60 s, so group billing gets the unread records again
+= exit 1 after 61 s
+>>> offsets("billing"); reader((20, 1), (50, 1), (1, 0))
+| t-0@2
+$ consume t -g billing -n 1
+| c
+= after 70 s
 >>> offsets("billing"); reader((1, 0))
 | t-0@3
 $ consume wide -g billing -f
@@ -348,8 +370,10 @@ $ consume wide -g billing -f
 >>> reader((0, 0))
 $ consume t
 = exit 141
-# Before another member gets a partition, what was written counts.
->>> watch_commits(); reader((9, 0)); later(1, lambda: member("pair", "t", group_protocol="classic", client_id="a")); interrupt(4.5)
+# Before another member gets a partition, only what was read counts.
+>>> watch_commits(); reader((0.5, 4), (9, 0)); later(1, lambda: member("pair", "t", group_protocol="classic", client_id="a")); interrupt(4.5)
 $ consume t -g pair -f
-~ 3 s: OffsetCommit [6]
+| a
+| b
+~ 3 s: OffsetCommit [2]
 = after 5 s

@@ -10,7 +10,7 @@ from walrusmq.testing import Cluster
 pytestmark = pytest.mark.slow
 
 
-def test_a_dead_node_beyond_until_is_named_and_fails_nothing(capsys):
+def test_a_dead_node_beyond_until_fails_the_command_unless_the_times_are_in_order(capsys):
     with Cluster(3) as cluster, Admin(cluster.bootstrap_servers) as admin:
         bootstrap = ["-b", cluster.bootstrap_servers]
         admin.create_topic("t", partitions=1, replication_factor=1)
@@ -27,7 +27,10 @@ def test_a_dead_node_beyond_until_is_named_and_fails_nothing(capsys):
         eventually(lambda: len(admin.describe_cluster().nodes) == 2)
         capsys.readouterr()
 
-        assert main(["consume", "t", "--until", "30m", *bootstrap]) == 0
+        assert main(["consume", "t", "--until", "30m", *bootstrap]) == 1
         said = capsys.readouterr()
         assert said.out == "old\n"
-        assert "weren't searched for late records" in said.err
+        assert "can't read offset" in said.err
+
+        assert main(["consume", "t", "--until", "30m", "--in-order", *bootstrap]) == 0
+        assert capsys.readouterr() == ("old\n", "")

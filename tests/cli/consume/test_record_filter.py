@@ -68,33 +68,15 @@ def test_find_searches_keys_values_headers_and_what_a_schema_encodes(run, walrus
     assert run("consume", "t", "--find", "4711", "--raw").out == ""
 
 
-def test_a_time_window_includes_latecomers_and_says_where_it_gave_up(run, walrus, monkeypatch):
+def test_a_time_window_includes_latecomers_however_many_newer_records_come_first(run, walrus):
     with Producer(walrus.bootstrap_servers) as producer:
-        for second in (2, 5, 1, 3, 9, 4, 9, 9, 9):
-            producer.send("t", str(second), timestamp_ms=(1_700_000_000 + second) * 1000)
+        for second in (2, 5, 1, 3, *[9] * 30_000, 4):
+            producer.enqueue("t", str(second), key=str(second), timestamp_ms=(1_700_000_000 + second) * 1000)
 
     words = ("consume", "t", "--since", "1700000002", "--until", "1700000005")
     assert run(*words) == ("2\n3\n4\n", "")
-
-    monkeypatch.setattr("walrusmq.cli.consume.time_window.LOOK_AHEAD_OFFSETS", 3)
-    monkeypatch.setattr("walrusmq.client.consumer.positions.MAX_RUN", 1)
-    walrus.send("t", "now")
-    said = run(*words)
-    assert said.out == "2\n3\n4\n"
-    assert "out of order in t-0" in said.err
-
-
-def test_a_time_window_says_where_it_gave_up_though_it_saw_no_latecomer(run, walrus, monkeypatch):
-    with Producer(walrus.bootstrap_servers) as producer:
-        for second in (2, 9, 9, 9, 9, 9, 3):
-            producer.send("t", str(second), timestamp_ms=(1_700_000_000 + second) * 1000)
-
-    monkeypatch.setattr("walrusmq.cli.consume.time_window.LOOK_AHEAD_OFFSETS", 3)
-    monkeypatch.setattr("walrusmq.client.consumer.positions.MAX_RUN", 1)
-    said = run("consume", "t", "--since", "1700000002", "--until", "1700000005")
-
-    assert said.out == "2\n"
-    assert "Reading t-0 stopped after" in said.err
+    assert run(*words, "--key", "4", "--key", "2") == ("2\n4\n", "")
+    assert run(*words, "--in-order") == ("2\n", "")
 
 
 def test_a_key_in_json_that_matches_nothing_gets_advice_on_its_spaces(run, walrus):
@@ -103,20 +85,6 @@ def test_a_key_in_json_that_matches_nothing_gets_advice_on_its_spaces(run, walru
     assert "Spaces count" in run("consume", "t", "--key", '{"id": 1001}').err
     assert run("consume", "t", "--key", '{"id":1001}') == run("consume", "t", "--find", '{"id": 1001}') == ("a\n", "")
     assert run("consume", "t", "--key", "1001") == ("", "")
-
-
-def test_latecomers_that_a_search_rules_out_still_extend_the_window(run, walrus, monkeypatch):
-    with Producer(walrus.bootstrap_servers) as producer:
-        for second, key in ((0, "first"), (9, "new"), (1, "other"), (9, "new"), (9, "new"), (2, "wanted")):
-            producer.send("t", key, key=key, timestamp_ms=(1_700_000_000 + second) * 1000)
-            producer.flush()
-
-    monkeypatch.setattr("walrusmq.cli.consume.time_window.LOOK_AHEAD_OFFSETS", 3)
-    monkeypatch.setattr("walrusmq.client.consumer.positions.MAX_RUN", 1)
-    words = ("consume", "t", "--until", "1700000005")
-
-    assert run(*words).out == "first\nother\nwanted\n"
-    assert run(*words, "--key", "wanted").out == "wanted\n"
 
 
 def test_a_search_in_plain_records_does_not_connect_to_the_registry(run, walrus, monkeypatch):

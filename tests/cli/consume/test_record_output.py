@@ -66,10 +66,9 @@ def wait_for_output(process: subprocess.Popen) -> None:
 @pytest.mark.parametrize("words", [("consume", "few", "--group"), ("get", "few", "--cursor")], ids=["consume", "get"])
 @pytest.mark.parametrize("fault", ["closed", "unread", "full"])
 def test_nothing_is_committed_if_nothing_gets_out(broker: Broker, group: str, words: tuple, fault: str) -> None:
-    patient = "import walrusmq.cli.consume.record_output as o; o.READER_TIMEOUT_S = 60"
     with (
         open("/dev/full", "wb") as full,
-        running(broker, *words, group, before=patient, stdout=full if fault == "full" else subprocess.PIPE) as process,
+        running(broker, *words, group, stdout=full if fault == "full" else subprocess.PIPE) as process,
     ):
         if fault == "unread":
             wait_for_output(process)
@@ -102,15 +101,16 @@ def test_records_that_head_drops_are_not_committed(broker: Broker, group: str, w
     assert committed(broker, group) == 0
 
 
+@linux_only
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP], ids=lambda each: each.name)
-def test_a_signal_stops_a_blocked_command_and_commits_exactly_its_lines(broker: Broker, group: str, stop) -> None:
-    quick = "import walrusmq.cli.consume.record_output as o; o.READER_TIMEOUT_S = 0.05"
+def test_a_signal_stops_a_blocked_command_and_commits_what_was_read(broker: Broker, group: str, stop) -> None:
+    quick = "import walrusmq.cli.consume.record_output as o; o.BRIEF_WAIT_S = 0.05"
     with running(broker, "consume", "many", "-g", group, before=quick) as process:
-        wait_for_output(process)
+        assert len(process.stdout.read(3 * LINE_BYTES + 1)) == 3 * LINE_BYTES + 1
         process.send_signal(stop)
         assert process.wait(PROCESS_PATIENCE_S) == 128 + stop
-        out = process.stdout.read()
-    assert 0 < committed(broker, group) * LINE_BYTES == len(out) < RECORDS * LINE_BYTES
+
+    assert committed(broker, group) == 3
     assert not broker.groups[group].members
 
 

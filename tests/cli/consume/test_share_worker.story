@@ -91,3 +91,18 @@ $ consume jobs --share-group workers
 = after 1 s
 >>> backlog("workers")
 | 0
+>>> admin.reset_share_group("workers", "earliest", "jobs"); reader((70, 0))
+$ consume jobs --share-group workers
+! walrusmq consume: nothing has read the pipe for 60 s, so group workers gets the unread records again
+= exit 1 after 60 s
+>>> backlog("workers"); reader((20, 100), (9, 0))
+| 5
+$ consume jobs --share-group workers
+| a
+| b
+| c
+| d
+| e
+= after 20 s
+>>> backlog("workers")
+| 0

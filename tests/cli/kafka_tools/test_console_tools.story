@@ -63,9 +63,10 @@ $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic t --command-
 >>> reader((1, 2)); watch("OffsetCommit", lambda asked: [part.committed_offset for part in parts(asked, "committed_offset")])
 $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic t --group i --from-beginning
 | a
-~ 1 s: OffsetCommit [3]
+! walrusmq kafka-console-consumer: the pipe closed early, so group i gets records again: use --max-messages
 ! Processed a total of 3 messages
-= after 1 s
+~ no OffsetCommit request was hit
+= exit 1 after 1 s
 >>> properties(allow_auto_create_topics="false"); later(2, lambda: topic("late")); later(3, lambda: send("late", "x"))
 $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic late --command-config p --from-beginning --max-messages 1
 ! walrusmq kafka-console-consumer: topic late: there is no such topic or partition: `walrusmq topics list -b 127.0.0.1:19091 --command-config FOLDER/p` shows them [org.apache.kafka.common.errors.UnknownTopicOrPartitionException]. Trying again.

@@ -184,7 +184,7 @@ def test_ctrl_c_commits_what_was_printed(broker: Broker) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows shows a closed pipe only at the next write")
-def test_what_was_written_is_committed_although_the_reader_has_left(broker: Broker) -> None:
+def test_nothing_is_committed_if_the_reader_has_left(broker: Broker) -> None:
     address = broker.bootstrap_servers
     run("kafka-console-producer --topic piped", address, "a\nb\n")
 
@@ -192,8 +192,9 @@ def test_what_was_written_is_committed_although_the_reader_has_left(broker: Brok
         assert consumer.stdout.readline() == "a\n"
         consumer.stdout.close()
 
+    assert consumer.returncode == 1
     with Admin(address) as admin:
-        assert admin.group_offsets("head") == {TopicPartition("piped", 0): 2}
+        assert admin.group_offsets("head") == {}
 
 
 def test_the_consumers_properties_reach_the_client(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,20 +6,19 @@ import asyncio
 import contextlib
 import os
 from collections.abc import AsyncIterator, Coroutine, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from walrusmq.cli import FAILED
-from walrusmq.cli.connecting.bootstrap import bootstrap_option
+from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, needed_registry, registry_options
 from walrusmq.cli.consume.options import ConsumeOptions, Start
 from walrusmq.cli.consume.progress import ConsumeProgress
 from walrusmq.cli.consume.record_lines import FIELDS, Line, formatted, json_line, visible
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
 from walrusmq.cli.consume.share_worker import consume_shared
-from walrusmq.cli.consume.time_window import LOOK_AHEAD_OFFSETS, TimeWindow
+from walrusmq.cli.consume.time_window import TimeWindow
 from walrusmq.cli.output.progress import BAR
 from walrusmq.cli.parsing.commands import Failed, Option, command, listed, rare_option, report, tell
 from walrusmq.cli.parsing.moments import END_WORDS, FIRST_WORDS, parse_moment
@@ -37,7 +36,6 @@ if TYPE_CHECKING:
     from walrusmq.cli.consume.record_filter import RecordFilter
     from walrusmq.client import Admin, Consumer, Record, TopicPartition
     from walrusmq.client.admin.admin import Segment
-    from walrusmq.protocol.records.header import BatchHeader
 
 CHECK_INTERVAL_S = 0.5
 """How often to check for changed leaders, a closed output pipe, and offsets that are due to be committed."""
@@ -60,8 +58,11 @@ DETAILS = """
 --key and --header match exactly, and `--header NAME` matches any value. --find searches as the overview page does. All
 three fetch every record. Neither they nor --until work with a group.
 
-Times are local by default. Timestamps may be out of order, so --until stops a partition after 10,000 newer records in a
-row, and says so. With --last, it stops at the first.
+Times are local by default. Timestamps may be out of order, so --until reads each partition to its end. With --in-order,
+it stops at the first newer record. --last counts back from that record.
+
+With a group, only the lines that a pipe's reader has taken are committed. If it reads nothing for a minute after the
+last record, the command exits with 1.
 
 If some records are unavailable, the command prints the rest and exits with 1. With --follow or --group, it never skips
 records.
@@ -171,7 +172,17 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     metavar="N",
     help="Start at this offset in each partition, or at `beginning` or `end`.",
 )
-@click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
+@click.option(
+    "-p",
+    "--partition",
+    "partitions",
+    cls=Option,
+    section=BEGIN,
+    type=int,
+    multiple=True,
+    metavar="N",
+    help="Read only this partition. May be repeated.",
+)
 @click.option(
     "--until",
     cls=Option,
@@ -180,6 +191,7 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     metavar="TIME",
     help="Print only the records before this time.",
 )
+@rare_option("--in-order", section=OUTPUT, is_flag=True, help="For --until: stop at the first newer record.")
 @click.option(
     "--find",
     cls=Option,
@@ -187,7 +199,15 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     metavar="TEXT",
     help="Print only the records with this text in their key, value or headers, in any case.",
 )
-@click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with this key, as it is printed.")
+@click.option(
+    "-k",
+    "--key",
+    "keys",
+    cls=Option,
+    section=OUTPUT,
+    multiple=True,
+    help="Print only the records with this key, as it is printed. May be repeated.",
+)
 @rare_option(
     "-H",
     "--header",
@@ -228,7 +248,7 @@ def _check_rack(_: click.Context, __: click.Parameter, rack: str | None) -> str 
     help="Decode records that name a schema. This is the default if the cluster has a registry and --json is off.",
 )
 @registry_options("the cluster's own, but --decode prefers SCHEMA_REGISTRY_URL")
-@bootstrap_option
+@destructive_bootstrap_option
 async def consume(bootstrap: Servers, **given: Any) -> int:
     """Print the records of topics.
 
@@ -267,7 +287,7 @@ async def _make_filter(options: ConsumeOptions, bootstrap: Servers, line: Line) 
 
     decoder = line if isinstance(line, DecodingLine) else DecodingLine(line, bootstrap, None)
     decodes = options.decode is not False and await decoder.may_decode()
-    return RecordFilter(options.key, options.headers, decoder if decodes else None, options.find)
+    return RecordFilter(options.keys, options.headers, decoder if decodes else None, options.find)
 
 
 def _consumer_settings(options: ConsumeOptions) -> dict[str, Any]:
@@ -347,17 +367,6 @@ def _explain_matches(wanted: RecordFilter, last: int | None) -> None:
         tell("No record matches. Spaces count in a key without a schema: --find ignores them.", err=True)
 
 
-def _explain_stops(window: TimeWindow) -> None:
-    """Say where --until has left records unread, which could be within the time."""
-    stop = f"stopped after {LOOK_AHEAD_OFFSETS:,} newer records in a row"
-    if window.doubtful:
-        disorder = f"Timestamps are out of order in {listed(window.doubtful)}"
-        tell(f"{disorder}. Reading {stop}: a later --until reads on.", err=True)
-
-    if others := set(window.unfinished) - set(window.doubtful):
-        tell(f"Reading {listed(others)} {stop}. If older ones may follow, a later --until reads on.", err=True)
-
-
 class Partitions:
     """The partitions to read. An unavailable partition is reported, and doesn't block the rest."""
 
@@ -366,13 +375,11 @@ class Partitions:
         self._until = options.until
         self._admin = admin
         self._topics = options.topics
-        self._number = options.partition
+        self._numbers = set(options.partitions)
+        self._is_in_order = options.in_order
         self._start = options.beginning
 
-        self.window: TimeWindow | None = None
-        """--last needs a fixed end to count back from, so with it, --until ends at the first record that is too new."""
-        if options.until is not None and self._start.last is None:
-            self.window = TimeWindow(options.since, options.until)
+        self.window = None if options.until is None else TimeWindow(options.since, options.until)
 
         self._ids: dict[str, bytes] = {}
         self._online: set[TopicPartition] = set()
@@ -382,7 +389,7 @@ class Partitions:
         self._reported: set[tuple[TopicPartition, int]] = set()
         """The unreadable segments that have been reported, as pairs of partition and segment number."""
         self.counted_from: dict[TopicPartition, int] = {}
-        """The end offsets from which --last counted back, and those that --until has set."""
+        """The end offsets that --last and --until have fixed."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -402,13 +409,14 @@ class Partitions:
             TopicPartition(topic.name, partition.partition): partition.leader
             for topic in topics
             for partition in topic.partitions
-            if self._number in (None, partition.partition)
+            if not self._numbers or partition.partition in self._numbers
         }
-        if not leaders:
+        if missing := self._numbers - {where.partition for where in leaders}:
             describe = wording.command("topics describe", topics[0].name)
-            raise Failed(f"there is no partition {self._number}: {describe} shows them")
+            raise Failed(f"there is no partition {listed(missing)}: {describe} shows them")
         if not self._original and (lacking := set(self._ids) - {where.topic for where in leaders}):
-            tell(f"There is no partition {self._number} in {listed(lacking)}, so nothing is read there.", err=True)
+            numbers = listed(self._numbers)
+            tell(f"There is no partition {numbers} in {listed(lacking)}, so nothing is read there.", err=True)
 
         offline = {where for where, leader in leaders.items() if leader < 0}
         if names := ", ".join(map(str, sorted(offline - self.offline))):
@@ -448,12 +456,12 @@ class Partitions:
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")
 
-        for where, first_too_new in (await self._find_too_new(new)).items():
-            if self.window is None:
-                ends[where] = min(first_too_new, ends[where])
-            else:
-                self.window.begin(where, first_too_new=first_too_new, end=ends[where])
-                self.counted_from[where] = self.window.stops[where]
+        stops = ends
+        if self.window is not None:
+            self.window.first_too_new |= await self._find_too_new(new)
+            ends = {where: min(self.window.first_too_new[where], end) for where, end in ends.items()}
+        if last is not None or self.window is not None:
+            self.counted_from |= ends if self._is_in_order else stops
 
         await consumer.assign(old | new)
         if self._start == Start():
@@ -461,13 +469,10 @@ class Partitions:
 
         spans = {where: (consumer.position(where) or 0, end) for where, end in ends.items() if where in self._original}
         latest = {} if last is None else await self._admin.find_last(spans, last, isolation_level=self._isolation)
-        if last is not None:
-            self.counted_from |= ends
-
-        for where, (first, end) in spans.items():
+        for where, (first, _) in spans.items():
             if offset is not None and offset < first:
                 click.echo(f"{where} begins at offset {first}, not {offset}.", err=True)
-            consumer.seek(where, max(first, min(offset or 0, end), latest.get(where, 0)))
+            consumer.seek(where, max(first, min(offset or 0, stops[where]), latest.get(where, 0)))
 
     async def _find_too_new(self, partitions: set[TopicPartition]) -> dict[TopicPartition, int]:
         """With --until: the offset of each partition's first record from that time on."""
@@ -525,9 +530,7 @@ class Partitions:
         return ends
 
     def _report(self, where: TopicPartition, first: int, end: int, segment: Segment, why: str) -> None:
-        if self.window is not None and self.window.is_beyond(where, first):
-            tell(f"Offsets {first} to {end - 1} of {where} weren't searched for late records: {why}", err=True)
-        elif (where, segment.number) not in self._reported:
+        if (where, segment.number) not in self._reported:
             self._reported.add((where, segment.number))
             offsets = f"offset {first}" if end == first + 1 else f"offsets {first} to {end - 1}"
             report(Failed(f"can't read {offsets} of {where}: {why}"))
@@ -564,7 +567,7 @@ class ConsumeRun:
     async def run(self, maximum: int | None, wanted: RecordFilter | None = None) -> None:
         """Print up to this many records, of those that are ``wanted``."""
         if wanted is not None:
-            self._consumer._begin_read().fetcher.sieve = partial(self._needs_decoding, wanted)
+            self._consumer._begin_read().fetcher.sieve = lambda _where, _header, body: wanted.may_be_in(body)
 
         try:
             if not self._is_in_group:
@@ -588,14 +591,9 @@ class ConsumeRun:
                 current.uncancel()
             return
 
+        await self._printer.finish()
         if self._is_in_group and maximum is None and self._printer.output.written_bytes:
-            await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
-
-    def _needs_decoding(self, wanted: RecordFilter, where: TopicPartition, header: BatchHeader, body: bytes) -> bool:
-        """A batch that reaches beyond --until is looked through for latecomers."""
-        is_beyond = self._window is not None and self._window.is_beyond(where, header.last_offset)
-        return is_beyond or wanted.may_be_in(body)
 
     async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:
         most = left if wanted is None and self._window is None else None
@@ -615,15 +613,6 @@ class ConsumeRun:
                 if left <= 0:
                     return
 
-        if self._window is not None:
-            _explain_stops(self._window)
-
-    def _follow_latecomers(self, where: TopicPartition, records: list[Record]) -> None:
-        if self._window is not None:
-            self._window.follow(where, records, self._consumer.position(where) or 0)
-            self._ends[where] = self._window.stops[where]
-            self._partitions.counted_from[where] = self._ends[where]
-
     async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
         """Yield the records up to the end offsets.
 
@@ -638,7 +627,6 @@ class ConsumeRun:
             if not found:
                 break
             ((where, records),) = found.items()
-            self._follow_latecomers(where, records)
             if records[-1].offset >= (end := self._ends.get(where, 0)):
                 requested = [record for record in records if record.offset < end]
                 consumer.seek(where, records[len(requested)].offset)
@@ -649,7 +637,6 @@ class ConsumeRun:
         if self._has_more():
             async for record in consumer.read(until="end"):
                 where = TopicPartition(record.topic, record.partition)
-                self._follow_latecomers(where, [record])
                 if record.offset < self._partitions.counted_from.get(where, MAX_OFFSET):
                     yield [record]
             await self._partitions.check_not_deleted()

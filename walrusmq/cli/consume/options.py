@@ -39,10 +39,11 @@ class ConsumeOptions:
     since: datetime | None
     last: int | None
     start: Start | None
-    partition: int | None
+    partitions: tuple[int, ...]
     until: datetime | None
+    in_order: bool
     find: str | None
-    key: str | None
+    keys: tuple[str, ...]
     headers: tuple[tuple[str, bytes | None], ...]
     uncommitted: bool
     line: Line | None
@@ -52,7 +53,7 @@ class ConsumeOptions:
     @property
     def is_filtered(self) -> bool:
         """Whether records are picked by their contents."""
-        return self.find is not None or self.key is not None or bool(self.headers)
+        return self.find is not None or bool(self.keys or self.headers)
 
     @property
     def isolation(self) -> IsolationLevel:
@@ -97,13 +98,15 @@ class ConsumeOptions:
 
         if self.find == "":
             raise click.UsageError("--find needs a text")
+        if self.in_order and self.until is None:
+            raise click.UsageError("--in-order needs --until")
         if self.until is not None and self.follow:
             raise click.UsageError("choose one: --until or --follow")
         if self.until is not None and self.since is not None and self.until <= self.since:
             raise click.UsageError("--until must be later than --since")
 
     def _check_groups(self) -> None:
-        has_place = bool(self._starts) or self.partition is not None
+        has_place = bool(self._starts or self.partitions)
 
         if self.share_group is not None:
             if has_place or self.uncommitted or self.group is not None or self.rack is not None:

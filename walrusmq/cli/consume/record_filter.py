@@ -21,7 +21,7 @@ _CONTROL_BYTE = re.compile(rb"[\x00-\x08]")
 
 
 class RecordFilter:
-    """Matches the records with a text, a key, and all of some headers. A header without a value may have any.
+    """Matches the records with a text, one of some keys, and all of some headers. A header may lack its value.
 
     A key matches as it is stored, and in each form in which ``consume`` prints it. ``decoder`` is None if
     nothing is decoded.
@@ -29,7 +29,7 @@ class RecordFilter:
 
     def __init__(
         self,
-        key: str | None,
+        keys: Sequence[str],
         headers: Sequence[tuple[str, bytes | None]],
         decoder: DecodingLine | None,
         find: str | None = None,
@@ -38,24 +38,27 @@ class RecordFilter:
         """How many records have matched."""
         self.binary_key: bytes | None = None
         """One of the keys that were neither text nor decoded."""
-        self._text = key
-        self._stored = os.fsencode(key or "")
+        self._texts = set(keys)
+        self._stored = set(map(os.fsencode, keys))
+        self._has_escapes = any("\\" in key for key in keys)
         self._headers = headers
         self._decoder = decoder
         self._search = None if find is None else Search(find)
 
-        self._key_traces = [self._stored.partition(b"\\")[0].partition("\ufffd".encode())[0], *binary_keys(key or "")]
+        self._key_traces = [stored.partition(b"\\")[0].partition("\ufffd".encode())[0] for stored in self._stored]
         """A matching key without a schema contains one of these. Up to its first escape, it is printed as it is."""
-
-        self._values: list[object] = [key]
+        self._values: list[object] = [*keys]
         """What a decoded key may equal. A string needs no quotes, and spaces and the order of fields don't count."""
-        with contextlib.suppress(ValueError, RecursionError):  # most keys aren't JSON
-            self._values.append(json.loads(key or ""))
+
+        for key in keys:
+            self._key_traces += binary_keys(key)
+            with contextlib.suppress(ValueError, RecursionError):  # most keys aren't JSON
+                self._values.append(json.loads(key))
 
     @property
     def is_key_json(self) -> bool:
-        """Whether the key is a JSON object or array, which may be stored with other spaces."""
-        return isinstance(self._values[-1], dict | list)
+        """Whether a key is a JSON object or array, which may be stored with other spaces."""
+        return any(isinstance(value, dict | list) for value in self._values)
 
     def may_be_in(self, body: bytes) -> bool:
         """Whether a record of an unpacked batch may match."""
@@ -63,7 +66,7 @@ class RecordFilter:
             if name.encode(errors="surrogateescape") not in body or (content or b"") not in body:
                 return False
 
-        if self._text is not None and not any(map(body.__contains__, self._key_traces)):
+        if self._texts and not any(map(body.__contains__, self._key_traces)):
             return self._decoder is not None and may_name_schema(body, ["key"])
         if self._search is not None and not self._search.may_be_in(body):
             return self._decoder is not None and may_name_schema(body)
@@ -74,7 +77,7 @@ class RecordFilter:
         if self._headers:
             records = [record for record in records if self._has_headers(record)]
 
-        if self._text is not None:
+        if self._texts:
             if self._decoder is not None:
                 await self._decoder.prepare_keys(records)
             records = [record for record in records if self._has_key(record)]
@@ -99,9 +102,9 @@ class RecordFilter:
         key = record.key
         if key is None:
             return False
-        if key == self._stored:
+        if key in self._stored:
             return True
-        if b"\\" in self._stored and self._text in _escaped_forms(key):
+        if self._has_escapes and not self._texts.isdisjoint(_escaped_forms(key)):
             return True
 
         decoded = None if self._decoder is None else self._decoder.text_of(record, "key")
@@ -112,9 +115,9 @@ class RecordFilter:
 
         if decoded is None:
             self.binary_key = key
-            if len(key) in JAVA_NUMBER_BYTES and self._text == str(int.from_bytes(key, signed=True)):
+            if len(key) in JAVA_NUMBER_BYTES and str(int.from_bytes(key, signed=True)) in self._texts:
                 return True
-        return base64.b64encode(key) == self._stored
+        return base64.b64encode(key) in self._stored
 
 
 def _escaped_forms(key: bytes) -> tuple[str, str]:

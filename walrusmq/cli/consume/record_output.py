@@ -1,4 +1,4 @@
-"""Prints records, and commits only those that were written out."""
+"""Prints records, and commits only those that the output's reader has taken."""
 
 from __future__ import annotations
 
@@ -25,11 +25,13 @@ from walrusmq.runtime.system import system
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
 
-READER_TIMEOUT_S = 1.0
-"""How long the last commit waits for the output pipe to be read.
+READER_TIMEOUT_S = 60.0
+"""How long a command that has printed all waits for the output pipe to be read further.
 
 The wait is limited, because the reading program may itself be waiting for our exit.
 """
+BRIEF_WAIT_S = 1.0
+"""How long a commit waits for the pipe to be emptied, after a signal or an error, or in a rebalance."""
 READER_CHECK_S = 0.005
 LEAVING_READER_S = 0.1
 """How long a program such as ``head`` may take to exit after its last read."""
@@ -91,19 +93,28 @@ class Output:
             self._consumed_bytes = self.written_bytes - unread_bytes
         return self._consumed_bytes
 
-    async def wait_for_reader(self) -> None:
-        """Wait briefly for the pipe to be emptied. Raises BrokenPipeError if its reader exits with data unread."""
+    async def wait_for_reader(self, timeout_s: float) -> bool:
+        """Return whether the pipe was emptied in time. Raises BrokenPipeError if its reader exits with data unread."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + READER_TIMEOUT_S
+        deadline = loop.time() + timeout_s
         while True:
             has_left = self._has_reader_left(0)
             if self.consumed_bytes() >= self.written_bytes:
-                return
+                return True
             if has_left:
                 raise BrokenPipeError
             if loop.time() >= deadline:
-                return
+                return False
             await asyncio.sleep(READER_CHECK_S)
+
+    async def drain(self, group: str) -> None:
+        """Wait until all is read. Raises Failed if the reader stands still for too long, and BrokenPipeError."""
+        consumed_bytes = self.consumed_bytes()
+        while not await self.wait_for_reader(READER_TIMEOUT_S):
+            if self.consumed_bytes() == consumed_bytes:
+                unread = f"nothing has read the pipe for {READER_TIMEOUT_S:.0f} s"
+                raise Failed(f"{unread}, so group {group} gets the unread records again")
+            consumed_bytes = self.consumed_bytes()
 
     def check_reader(self, timeout_s: float = 0) -> None:
         """Raise BrokenPipeError if a pipe's reader has closed it. Waits up to the timeout for that."""
@@ -131,11 +142,9 @@ class Printer:
     """Prints a consumer's records. With a ``group``, it commits the records that reach the output's reader.
 
     Auto-commit could skip records: a batch may be only half written, and lines in a pipe may never be read.
-    With ``commits_unread``, the last commit includes all lines that were written, as that of Kafka's tool does.
     """
 
-    def __init__(self, line: Line, group: str | None, ending: bytes = b"\n", *, commits_unread: bool = False) -> None:
-        self._commits_unread = commits_unread
+    def __init__(self, line: Line, group: str | None, ending: bytes = b"\n") -> None:
         self.output = Output()
         self._format_line = line
         self._ending = ending
@@ -149,7 +158,7 @@ class Printer:
 
     @contextlib.asynccontextmanager
     async def consuming(self, bootstrap: Servers, *topics: str, **settings: Any) -> AsyncIterator[Consumer]:
-        """Run a consumer for the block. However the block ends, what was written out is committed.
+        """Run a consumer for the block. However the block ends, what the reader has taken is committed.
 
         The exception is a pipe whose reader has exited early: programs such as ``head`` drop some of what they read.
         """
@@ -162,8 +171,7 @@ class Printer:
             try:
                 yield consumer
             except BrokenPipeError:
-                if not self._commits_unread:
-                    self._consumer = None
+                self._consumer = None
                 raise
             finally:
                 await self._commit_last()
@@ -195,15 +203,25 @@ class Printer:
 
     async def commit(self) -> None:
         """Commit the records that the output's reader has taken so far. A failure is only reported."""
-        await self._try_to_commit(self.output.consumed_bytes())
+        from walrusmq.client import ClientError
+
+        try:
+            await self._commit(self.output.consumed_bytes())
+        except ClientError as error:
+            tell(self._not_committed(error), err=True)
+
+    async def finish(self) -> None:
+        """After the last record, wait until all can be committed. Raises Failed and BrokenPipeError."""
+        if self._group is not None:
+            await self.output.drain(self._group)
 
     async def _commit_last(self) -> None:
         from walrusmq.client import ClientError
 
         try:
-            if self._consumer is not None and not self._commits_unread:
-                await self.output.wait_for_reader()
-            await self._commit(self.output.written_bytes)
+            if self._consumer is not None:
+                await self.output.wait_for_reader(BRIEF_WAIT_S)
+            await self._commit(self.output.consumed_bytes())
         except ClientError as error:
             if self.output.written_bytes:
                 raise Failed(self._not_committed(error)) from None
@@ -214,21 +232,13 @@ class Printer:
         """Commit before another member gets these partitions."""
         if self._consumer is not None:
             with contextlib.suppress(BrokenPipeError):  # the next write raises it again
-                await self.output.wait_for_reader()
-                await self._try_to_commit(self.output.written_bytes)
+                await self.output.wait_for_reader(BRIEF_WAIT_S)
+                await self.commit()
         self._forget(partitions)
 
     def _forget(self, partitions: Collection[TopicPartition]) -> None:
         self._printed = deque(printed for printed in self._printed if printed.where not in partitions)
         self._committed.clear()
-
-    async def _try_to_commit(self, size_bytes: int) -> None:
-        from walrusmq.client import ClientError
-
-        try:
-            await self._commit(size_bytes)
-        except ClientError as error:
-            tell(self._not_committed(error), err=True)
 
     def _not_committed(self, error: Exception) -> str:
         return f"couldn't commit, so group {self._group} may get some records again: {error}"

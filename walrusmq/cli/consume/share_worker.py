@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Sequence
 from itertools import chain
@@ -54,7 +55,7 @@ async def consume_shared(
         auto_offset_reset="earliest" if from_beginning else None,
         unreachable_timeout_ms=None if follows else unreachable_timeout_ms,
     )
-    worker = Worker(consumer, line)
+    worker = Worker(consumer, line, group)
     async with consumer:
         try:
             await worker.run(most, None if follows else IDLE_TIMEOUT_MS)
@@ -96,9 +97,10 @@ async def _report_backlog(bootstrap: Servers, topics: Sequence[str], group: str)
 
 
 class Worker:
-    """Prints records, and acknowledges each record once the output's reader has had time to read its line."""
+    """Prints records, and acknowledges each record once the output's reader has read its line."""
 
-    def __init__(self, consumer: ShareConsumer, line: Line) -> None:
+    def __init__(self, consumer: ShareConsumer, line: Line, group: str) -> None:
+        self._group = group
         self.output = Output()
         self.has_failed = False
         self.has_timed_out = False
@@ -122,6 +124,10 @@ class Worker:
 
                 self._unanswered[id(records)] = records
                 await self._print(records)
+                if idle_timeout_ms is None:  # it follows, so no program waits for its exit
+                    await self.output.wait_for_reader(math.inf)
+                else:
+                    await self.output.drain(self._group)
 
                 self._accepting.append(asyncio.create_task(self._accept(records, needs_reader=most is None)))
                 while self._accepting and self._accepting[0].done():
@@ -145,7 +151,6 @@ class Worker:
         except ValueError as error:
             raise Failed(str(error)) from None
         await self.output.write(lines)
-        await self.output.wait_for_reader()
 
     async def _accept(self, records: list[ShareRecord], *, needs_reader: bool) -> None:
         """Acknowledge printed records.

@@ -98,6 +98,9 @@ async def kafka_console_consumer(flags: Flags) -> None:
         warn(f"no record has arrived within --timeout-ms [{ERRORS_PACKAGE}.TimeoutException]")
     except BrokenPipeError:
         drop_output()
+        if run.committing_group is not None:
+            warn(f"the pipe closed early, so group {run.committing_group} gets records again: use --max-messages")
+            flags.has_failed = True
     finally:
         tell(f"Processed a total of {run.count} messages", err=True)
 
@@ -132,9 +135,8 @@ class ConsoleRun:
             self._settings |= _read_group_settings(properties) | {"group": group, "enable_auto_commit": False}
         properties.report_rest()
 
-        self._printer = Printer(
-            self._formatter, group if commits else None, self._formatter.ending, commits_unread=True
-        )
+        self.committing_group = group if commits else None
+        self._printer = Printer(self._formatter, self.committing_group, self._formatter.ending)
 
     async def print_records(self) -> None:
         """Print records until there are enough. Raises TimeoutError if none arrives in time."""
@@ -159,10 +161,13 @@ class ConsoleRun:
                 if not batches:
                     self._printer.output.check_reader()
                     if loop.time() >= deadline:
+                        await self._printer.finish()
                         raise TimeoutError
                 if loop.time() >= commit_at:
                     await self._printer.commit()
                     commit_at = loop.time() + self._commit_interval_s
+
+            await self._printer.finish()
 
     async def _start(self, stack: contextlib.AsyncExitStack) -> Consumer:
         """Start a consumer that the stack will close. It waits for a topic that doesn't exist yet."""
