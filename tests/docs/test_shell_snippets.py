@@ -52,7 +52,7 @@ def test_a_node_recovers_without_the_lost_ones(cluster: Terminal) -> None:
     look, recover, serve = (line.replace("FOLDER", "walrus-data") for line in RECOVER)
     assert "Voters: 1, 2, 3" in cluster.run(look)
     assert json.loads(cluster.run(f"{look} --json"))["voters"] == [1, 2, 3]
-    cluster.run(recover, typed="y\n")
+    cluster.run(f"{recover} --yes")
     cluster.serve(serve)
     assert cluster.run("walrusmq topics list --quiet") == "logs\n"
 

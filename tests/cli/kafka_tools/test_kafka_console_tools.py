@@ -191,8 +191,8 @@ def test_nothing_is_committed_if_the_reader_has_left(broker: Broker) -> None:
     with start("kafka-console-consumer --topic piped --group head --from-beginning", address) as consumer:
         assert consumer.stdout.readline() == "a\n"
         consumer.stdout.close()
+        assert consumer.wait() == 1
 
-    assert consumer.returncode == 1
     with Admin(address) as admin:
         assert admin.group_offsets("head") == {}
 

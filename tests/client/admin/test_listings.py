@@ -191,7 +191,7 @@ async def test_nothing_is_called_done_while_groups_have_no_coordinator(
 
         # Run out of time after the first attempt.
         monkeypatch.setattr(Cluster, "retry", lambda _, what, attempt, codes=(): attempt())
-        assert await run("kafka-consumer-groups --delete --all-groups --bootstrap-server") == (0, True)  # Kafka's code
+        assert await run("kafka-consumer-groups --delete --all-groups --bootstrap-server") == (1, True)
         assert await admin.group_offsets("a")
         with pytest.raises(BrokerError, match=gap):
             await admin.list_groups()
