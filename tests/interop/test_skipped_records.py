@@ -49,7 +49,7 @@ def get_past(bootstrap: str, admin: Admin, producer: Producer, consumers: PipedC
     assert re.search(r" 1 +42 +null +bad\n", subprocess.check_output(show, env=ENVIRONMENT, text=True))
 
     output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    with subprocess.Popen([*skip, "--wait", str(PATIENCE_S)], env=ENVIRONMENT, **output) as skipping:
+    with subprocess.Popen([*skip, "--yes", "--wait", str(PATIENCE_S)], env=ENVIRONMENT, **output) as skipping:
         said = "".join(takewhile(lambda line: "Waiting" not in line, skipping.stdout))
 
         # A consumer that has printed its error may still be exiting.

@@ -120,29 +120,22 @@ def on_a_terminal(line, typed):
 
 
 @pytest.mark.skipif(not hasattr(os, "login_tty"), reason="this system has no pseudo-terminals")
-def test_a_removal_that_costs_replicas_asks_a_person_but_no_script(nodes, run):
+def test_a_removal_that_costs_replicas_needs_a_yes_that_was_typed(nodes, run):
     run("topics create payments --replicas 2")
     run("topics create flexible")
     remove = shlex.join([sys.executable, "-m", "walrusmq", "node", "remove", "2", "-b", nodes.nodes[1].bootstrap])
 
-    status, shown = on_a_terminal(f"exec {remove}", b"n\n")
-    assert status != 0
-    assert "Remove node 2 anyway?" in shown
+    for typed in (b"n\n", b"\n", b"\x04"):
+        status, shown = on_a_terminal(f"exec {remove}", typed)
+        assert status != 0
+        assert "Remove node 2 anyway?" in shown
+
+    status, shown = on_a_terminal(f"echo y | {remove}", b"")
+    assert status == 1
+    assert "--yes" in shown
     assert "payments" not in run("doctor")
 
-    status, shown = on_a_terminal(f"{remove} && true", b"")
+    status, shown = on_a_terminal(f"{remove} && true", b"y\n")
     assert status == 0
     assert "1 topic will have fewer replicas than asked for (payments)" in shown
     assert "fewer replicas than they ask for: payments" in run("doctor")
-
-
-@pytest.mark.skipif(not hasattr(os, "login_tty"), reason="this system has no pseudo-terminals")
-@pytest.mark.parametrize("typed", [b"", b"\x04"], ids=["silence", "end of input"])
-def test_a_script_that_gives_a_removal_its_own_terminal_needs_no_answer(nodes, run, typed):
-    run("topics create payments --replicas 2")
-    program = "from walrusmq.cli.nodes import command; command.ANSWER_S = 0; from walrusmq import cli; exit(cli.main())"
-    remove = shlex.join([sys.executable, "-c", program, "node", "remove", "2", "-b", nodes.nodes[1].bootstrap])
-
-    status, shown = on_a_terminal(f"exec {remove}", typed)
-    assert status == 0
-    assert "node 2 is removed" in shown

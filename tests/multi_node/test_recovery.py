@@ -79,12 +79,13 @@ def test_the_surviving_node_continues_without_the_lost_ones(tmp_path: Path) -> N
         assert shown.returncode == 0
         assert "Voters: 1, 2, 3; learners: none." in shown.stdout
         assert "2 of 3 voters are left (1, 2): a majority" in recover(left, "--lost", "3").stderr
-        refused = recover(left, "--lost", "2,3", answer="no\n")
+        refused = recover(left, "--lost", "2,3", answer="y\n")
         assert refused.returncode == 1
         assert "Never start the lost nodes (2, 3)" in refused.stdout
         assert "orders (2)" in refused.stdout
-        assert refused.stdout.endswith("Nothing was changed.\n")
-        assert recover(left, "--lost", "2,3", answer="y\n").returncode == 0
+        assert "--yes" in refused.stderr, "a pipe is no terminal, so its y is no answer"
+        assert recover(left).stdout == shown.stdout
+        assert recover(left, "--lost", "2,3", "--yes").returncode == 0
 
         left.start()
         assert read_in_a_group(nodes, "others", 1) == ["before"], "what this node had is there"

@@ -138,7 +138,7 @@ async def test_a_dead_nodes_value_that_a_reset_brings_back_is_named_before_the_r
         await shown_by_both(one, said, "start all nodes with log.retention.ms=604800000")
 
         capsys.readouterr()
-        await run_command(one, "node", "set", "log.retention.ms", "--reset")
+        await run_command(one, "node", "set", "log.retention.ms", "--reset", "--yes")
         assert said in capsys.readouterr().err
         assert one.settings.log_retention_ms == -1
 
@@ -147,7 +147,7 @@ async def test_a_dead_nodes_value_that_a_reset_brings_back_is_named_before_the_r
 async def test_removing_the_founder_says_what_changes_and_pins_what_keeps_records(tmp_path, caplog, capsys):
     given = {"message_max_bytes": 5_000_000, "log_message_timestamp_type": "LogAppendTime"}
     async with running_node(tmp_path / "1", **given, **LONG_LEASES) as one, joining(tmp_path / "2", one) as two:
-        await run_command(two, "node", "remove", "1")
+        await run_command(two, "node", "remove", "1", "--yes")
         await until(lambda: 1 not in two.image.nodes)
 
         said = capsys.readouterr().err
