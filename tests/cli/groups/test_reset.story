@@ -330,3 +330,8 @@ $ groups reset empty -t audit --to 0 --live --yes
 ! Warning: there is no group empty, so the reset creates it, although --live is for one that runs.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          -       0
+>>> lose("ListGroups", "version")
+$ groups reset unlisted -t audit --to 0
+! There is no group unlisted, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
+| TOPIC  PARTITION  BEFORE  AFTER
+| audit  0          -       0

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.cli.parsing.commands import listed, tell
 from walrusmq.cli.parsing.doubts import Doubts
 from walrusmq.cli.parsing.moments import duration_text
+from walrusmq.client.errors import ConnectError
 from walrusmq.findings import wording
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
@@ -73,10 +74,8 @@ def _passes_records(plan: Plan) -> bool:
 
 async def warn_of_new_group(admin: Admin, name: str, doubts: Doubts, *, is_live: bool) -> None:
     """A reset creates a misspelt group like any other, and leaves the real one where it is."""
-    from walrusmq.client.admin import listings
-
     finding = f"is no group {name}, so the reset creates it"
-    names = (await listings.list_available(admin, listings.GROUPS)).entries
+    names = await _group_names(admin)
     others = [other for other in names if other.rstrip(string.digits) != name.rstrip(string.digits)]
 
     if near := difflib.get_close_matches(name, others, n=1, cutoff=TYPO_LIKENESS):
@@ -85,3 +84,15 @@ async def warn_of_new_group(admin: Admin, name: str, doubts: Doubts, *, is_live:
         doubts.add(f"there {finding}, although --live is for one that runs")
     else:
         tell(f"There {finding}. `walrusmq groups list` shows the others.", err=True)
+
+
+async def _group_names(admin: Admin) -> list[str]:
+    """Empty if the broker doesn't list groups."""
+    from walrusmq.client.admin import listings
+
+    try:
+        return list((await listings.list_available(admin, listings.GROUPS)).entries)
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+        return []
