@@ -62,7 +62,9 @@ def test_an_empty_answer_is_at_worst_a_one_line_error(
     details = [NodeDetails(node_id=number, state="live") for number in (1, 2)]
     other.answer("DescribeCluster", DescribeClusterResponse(details=details))
     other.answer("UnregisterBroker", API_BY_KEY[64].response(error_code=30_000))
-    assert main(words.split()) <= capsys.readouterr().err.count("\n") <= 1
+    code, lines = main(words.split()), capsys.readouterr().err.splitlines()
+    is_refusal = code == 1 and "refused because of the warning above" in lines[-1]
+    assert code <= len(lines) <= (2 if is_refusal else 1)
 
 
 @pytest.mark.parametrize(
