@@ -57,6 +57,8 @@ def follow_redeliver(cluster: LocalCluster, admin: Admin, consumers: PipedConsum
 def follow_command(cluster: LocalCluster, consumers: PipedConsumers, client: str) -> None:
     name = consumers.name
     words = ["groups", "reset", name, "--to", "0", "--live", "--wait", str(PATIENCE_S), "-b", cluster.bootstrap_servers]
+    if client == PLATFORMATIC:  # it can undo a reset, so the command asks
+        words.append("--yes")
     said = subprocess.run([*installed_command(), *words], env=ENVIRONMENT, capture_output=True, text=True, check=True)
     assert "has 1 member again" in said.stderr
     assert (PLATFORMATIC in said.stderr) == (client == PLATFORMATIC)
