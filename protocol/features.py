@@ -69,6 +69,9 @@ class Feature(Enum):
     OFFSET_CUTS = 11, "snapshots whose offsets wait for their records"
     """Each node uploads what it has acknowledged, when the controller asks."""
 
+    MIRRORS = 11, "mirrors"
+    """A topic with ``walrus.mirror`` takes records only from ``walrusmq copy``."""
+
     def __init__(self, level: int, label: str) -> None:
         self.level = level
         self.label = label

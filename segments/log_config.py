@@ -70,6 +70,8 @@ class LogConfig:
     """The age at which sealed segments are removed. Negative means never, as when `cleanup.policy` lacks delete."""
     retention_bytes: int = -1
     """The size of a partition above which its oldest sealed segments are removed. Negative means no limit."""
+    is_mirror: bool = False
+    """Whether only ``walrusmq copy`` may append."""
     ages_by_timestamp: bool = False
     """Kafka's rule, for a strict test broker: the time of writing doesn't count for `retention_ms`."""
     compaction: Compaction | None = None

@@ -14,12 +14,14 @@ from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.findings.applications import Lag, OpenTransaction, about_applications, long_transactions
 from walrusmq.findings.finding import Finding, from_wire, warning
+from walrusmq.findings.mirrors import about_mirrors
 from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
 from walrusmq.findings.stuck_groups import find_stuck_groups
 from walrusmq.findings.trends import Outlook
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse
+from walrusmq.protocol.mirrors import Mirror
 from walrusmq.runtime.disk.disk_space import DiskSpace
 
 
@@ -76,7 +78,15 @@ class Diagnosis:
         each = self._node.slicer.each
         stuck = [group async for group in each(find_stuck_groups(backlogs.unmoved))]
         explained = [_explain(lag, backlogs) async for lag in each(visible)]
-        return about_applications(reports, stuck, explained) + failures
+        return about_applications(reports, stuck, explained) + failures + await self._of_mirrors()
+
+    async def _of_mirrors(self) -> list[Finding]:
+        mirrors = {
+            topic.name: mirror
+            async for topic in self._node.slicer.each(list(self._node.image.topics.values()))
+            if (mirror := Mirror.of(topic.configs)) and self._access.sees(topic.name)
+        }
+        return about_mirrors(mirrors, self._node.clock.now_ms())
 
     async def of_group(self, group: str, lags: Sequence[Lag]) -> Outlook:
         """Judge one group, given its lags."""

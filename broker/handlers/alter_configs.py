@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPl
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.security.dead_letter_acls import TOPIC_CONFIG, refusal_of_topic
 from walrusmq.broker.server.handling import handles
+from walrusmq.protocol import mirrors
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
 from walrusmq.protocol.messages.alter_configs import (
     AlterConfigsRequest,
@@ -107,6 +108,9 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
 
 def _audit(alteration: Alteration, outcome: KafkaError | None, context: Context) -> None:
     """Log a change of configs. Only the values of topics and groups are shown, because a node's may be secret."""
+    if outcome is None and {change.name for change in alteration.changes} == {mirrors.FED_MS, mirrors.LAG}:
+        return  # a copy does this each minute
+
     kind = OWNERS.get(alteration.resource_type)
     changes = [
         f"{name}={'(default)' if value is None else value}" if kind else name

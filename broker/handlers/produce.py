@@ -9,7 +9,8 @@ A request has one batch for each partition, and each batch has an outcome of its
 The response goes out when every batch has its outcome, or when the request times out (`PendingProduce`). With acks=0
 there is no response, and an error closes the connection. A connection's batches reach a partition in the order sent.
 
-A *placed* batch names its own offsets (see `PLACED`). Its sender needs the right ALTER on the topic.
+A *placed* batch names its own offsets (see `PLACED`). Its sender needs the right ALTER on the topic, and so does
+``walrusmq copy`` for any batch to a mirror.
 
 The dispatcher calls `produce`, or `produce_in_slices` for a long request. After `produce`, it calls
 `produce_fast_path_of`, so that further single-batch requests for the same topic skip decoding and this module.
@@ -64,6 +65,7 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
+from walrusmq.protocol.mirrors import COPY_CLIENT_ID, Mirror
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import codec_in, is_placed, parse_header
 from walrusmq.protocol.records.legacy import NotOneBatch
@@ -203,6 +205,8 @@ def produce_fast_path_of(
     version = context.api_version
     if len(request.topic_data) != 1 or version < FIRST_VERSION_WITH_ZSTD or request.acks not in LEGAL_ACKS:
         return None
+    if context.client_id == COPY_CLIENT_ID:  # its batches need a check of rights
+        return None
     topic = request.topic_data[0]
     if len(topic.partition_data) != 1 or len(request.transactional_id or "") > MAX_CACHED_ID_LENGTH:
         return None
@@ -265,7 +269,9 @@ class PendingProduce:
     def append(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse) -> None:
         """Append the batch, and record the outcome in ``part``. Raises a KafkaError if it is refused immediately."""
         size = len(batch)
-        origin, unused = self._admit_placed(partition.topic, batch) if is_placed(batch) else (self._origin, 0)
+        origin, unused = self._origin, 0
+        if is_placed(batch) or (partition.is_mirror and self._context.client_id == COPY_CLIENT_ID):
+            origin, unused = self._admit_copied(partition.topic, batch)
 
         done = partial(self._dequeued, partition, size, unused, part)
         appended = self._appends.append(partition, batch, done, self._context.connection.sender, origin)
@@ -274,9 +280,11 @@ class PendingProduce:
         else:
             self._appended(partition, appended, size, unused, part)
 
-    def _admit_placed(self, topic: str, batch: memoryview) -> tuple[Origin, int]:
-        """Check the right to place a batch. Returns its origin, and how many of its offsets have no record."""
+    def _admit_copied(self, topic: str, batch: memoryview) -> tuple[Origin, int]:
+        """Check the right to place a batch or feed a mirror. Returns its origin, and its offsets without records."""
         self._context.access.require(ALTER, TOPIC, topic)
+        if not is_placed(batch):
+            return PLACER, 0
 
         header = parse_header(batch)
         return PLACER, header.last_offset_delta + 1 - header.record_count
@@ -307,7 +315,10 @@ class PendingProduce:
         topic = node.image.topics[topic_id].name
         try:
             batch = memoryview(bytes(check_request_rules(data.records, topic, self._context)))
-            origin, unused = self._admit_placed(topic, batch) if is_placed(batch) else (self._origin, 0)
+            origin, unused = self._origin, 0
+            is_copy = self._context.client_id == COPY_CLIENT_ID
+            if is_placed(batch) or (is_copy and Mirror.of(node.image.topics[topic_id].configs)):
+                origin, unused = self._admit_copied(topic, batch)
         except KafkaError as refused:
             fail(part, refused, -1)
             return

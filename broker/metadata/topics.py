@@ -12,6 +12,7 @@ from walrusmq.broker.metadata.members import possible_replicas, usual_min_insync
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
 from walrusmq.broker.settings.topic_configs import COMPACT, describe
 from walrusmq.broker.settings.topic_defaults import PROTECTION
+from walrusmq.protocol import mirrors
 from walrusmq.protocol.errors import (
     InvalidConfig,
     InvalidTopic,
@@ -49,6 +50,7 @@ NEWER_CONFIGS = {
     PROTECTION: Feature.TOPIC_PROTECTION,
     "topic.deletion.protection": Feature.TOPIC_PROTECTION,
     "offsets.retention.minutes": Feature.CLUSTER_SETTINGS,
+    **dict.fromkeys(mirrors.CONFIGS, Feature.MIRRORS),
 }
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
 DEFAULT_FACTOR = "default.replication.factor"

@@ -24,6 +24,7 @@ from walrusmq.broker.settings.value_types import (
     missing_codec,
 )
 from walrusmq.protocol.errors import InvalidConfig
+from walrusmq.protocol.mirrors import Mirror
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig, TimestampType
 
 #: The attribute of `Settings` that applies if the topic doesn't set the config.
@@ -159,6 +160,7 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         is_only_compacted=COMPACT in policy and DELETE not in policy,
         rotates=values["walrus.rotation"] == "on",
         is_reserved=is_reserved,
+        is_mirror=not is_reserved and Mirror.of(configs) is not None,
         min_insync_replicas=values["min.insync.replicas"] if has_min_insync else None,
         allows_unclean_election=values["unclean.leader.election.enable"],
         is_stored=is_stored,

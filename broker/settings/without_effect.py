@@ -22,8 +22,10 @@ from walrusmq.broker.settings.value_types import (
     Integer,
     SecretText,
     Short,
+    Text,
     ValueType,
 )
+from walrusmq.protocol import mirrors
 
 MEANING = "One of Kafka's settings. It has no effect here."
 
@@ -255,8 +257,17 @@ TOPIC_CONFIGS_WITHOUT_EFFECT: dict[str, TopicConfig] = {
         for value_type, table in _OF_TOPICS_ALONE.items()
         for setting in _settings(value_type, table)
     },
-    # This config does affect share groups. It is listed here because it has no effect on the topic's log.
+    # These do have an effect. They are listed here because they have no node setting as their default.
     TAKES_DEAD_LETTERS: TopicConfig(
         TAKES_DEAD_LETTERS, Boolean(), None, "Whether share groups may write dead letters to the topic.", "false"
     ),
+    mirrors.SOURCE: TopicConfig(
+        mirrors.SOURCE,
+        Text("the source's address", ".{0,1000}"),
+        None,
+        "The cluster that `walrusmq copy` feeds this topic from. Other producers have to wait. Empty: none.",
+        "",
+    ),
+    mirrors.FED_MS: TopicConfig(mirrors.FED_MS, Integer(0, MAX_INT64), None, "When a mirror was last fed.", "0"),
+    mirrors.LAG: TopicConfig(mirrors.LAG, Integer(0, MAX_INT64), None, "How many offsets it lacked then.", "0"),
 }

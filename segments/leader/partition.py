@@ -142,6 +142,7 @@ class Partition(ReadablePartition):
         "followers",
         "high_timestamp",
         "is_held",
+        "is_mirror",
         "is_reserved",
         "lease",
         "max_message_bytes",
@@ -259,6 +260,7 @@ class Partition(ReadablePartition):
         # `validate` reads these for each batch. Fields are faster than this property.
         self.max_message_bytes = config.max_message_bytes
         self.is_reserved = config.is_reserved
+        self.is_mirror = config.is_mirror
         self.uses_log_append_time = config.timestamp_type is TimestampType.LOG_APPEND_TIME
         self.before_max_ms = config.timestamp_before_max_ms
         self.after_max_ms = config.timestamp_after_max_ms

@@ -39,7 +39,7 @@ class Origin(NamedTuple):
 MARKER = Origin("", adds_partition=False)
 """The origin of a marker, compared by identity. Only nodes write markers, so the checks for clients don't apply."""
 PLACER = Origin("", adds_partition=False)
-"""The origin of a placed batch whose sender has the right to place it, compared by identity."""
+"""The origin of a batch whose sender has the right to place it, and to write to a mirror. Compared by identity."""
 
 
 class NeedsTicket(InvalidTxnState):

@@ -78,6 +78,7 @@ class Destination(Protocol):
     leader_epoch: int
     max_message_bytes: int
     is_reserved: bool
+    is_mirror: bool
     uses_log_append_time: bool
     before_max_ms: int
     after_max_ms: int
@@ -105,6 +106,8 @@ def validate(
         return _validate_marker(partition, batch, now_ms)
     if partition.lease.is_paused:
         raise _paused(partition, batch, now_ms)
+    if partition.is_mirror and origin is not PLACER:
+        raise _mirrored(partition, batch, now_ms)
 
     size = len(batch)
     if size > partition.max_message_bytes:
@@ -207,12 +210,14 @@ def _validate_marker(partition: Destination, batch: memoryview, now_ms: int) -> 
     """Like `validate`, for a commit or abort marker.
 
     If the transaction has already ended here, nothing is written. The result then has base offset -1, and is
-    acknowledged together with the producer's last marker.
+    acknowledged together with the producer's last marker. The same goes for a mirror, which has refused the
+    transaction's batches, and needs its offsets for the source's records.
     """
     partition.load()
     marker = read_marker(batch)
     header = parse_header(batch)
-    if is_late(partition.producers, marker):
+    was_refused = partition.is_mirror and marker.producer_id not in partition.log.transactions.open
+    if was_refused or is_late(partition.producers, marker):
         end_offset = min(partition.producers.marker_end_offset(marker.producer_id), partition.log.end_offset)
         return Appended(-1, end_offset, -1, acknowledged=False)
     if marker.is_commit and not partition.log.transactions.may_commit(marker.producer_id):
@@ -238,6 +243,13 @@ def _without_lease(partition: Destination, batch: memoryview, now_ms: int) -> Ka
 
 def _paused(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
     error = NotLeaderOrFollower(f"{partition} takes no records, because this node or its cluster is stopping")
+    partition.refuse(batch, error, now_ms)
+    return error
+
+
+def _mirrored(partition: Destination, batch: memoryview, now_ms: int) -> KafkaError:
+    """Every client retries this error, and keeps its connection."""
+    error = NotEnoughReplicas(f"{partition} is a mirror, so producers wait until `walrusmq copy --promote` opens it")
     partition.refuse(batch, error, now_ms)
     return error
 

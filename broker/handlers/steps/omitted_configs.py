@@ -17,6 +17,7 @@ from walrusmq.broker.settings.node_settings import SETTINGS, Settings
 from walrusmq.broker.settings.scopes import keeps_as_much
 from walrusmq.broker.settings.topic_configs import COMPACT, DELETE, inherited_text
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.protocol import mirrors
 from walrusmq.protocol.errors import InvalidConfig
 from walrusmq.segments.store import SegmentStore
 
@@ -37,7 +38,9 @@ def check_omissions(command: SetConfigs, node: Services) -> None:
     if command.resource_type == ResourceType.TOPIC:
         topic = node.image.topics_by_name[command.name]
         if (lowered := list(_lowered_in_topic(command, topic, node.settings))) and not _has_records(topic, node.store):
-            return
+            lowered = []
+        if any(config.name == mirrors.SOURCE and config.value is None for config in command.configs):
+            lowered.append(f"{mirrors.SOURCE} from {topic.configs[mirrors.SOURCE]} to nothing")
     elif command.resource_type == ResourceType.BROKER and node.image.topics:
         lowered = list(_lowered_in_node(command, node.image.node_configs.get(command.name, {}), node.settings))
 

@@ -10,6 +10,8 @@ const ALWAYS_SHOWN = new Set(["cleanup.policy", "retention.ms", "retention.bytes
 /** A duration or a size at a glance, or "". */
 function inWords({ name, value }) {
   const number = Number(value)
+  if (name === "walrus.mirror" && value) return "only walrusmq copy writes to this topic"
+  if (name === "walrus.mirror.fed.ms") return number ? `last fed ${duration(Math.max(0, Date.now() - number) / 1000)} ago` : ""
   if (name.startsWith("retention.") && number === -1) return "no limit"
   if (!Number.isSafeInteger(number) || number < 1000) return ""
   if (name.endsWith(".ms")) return duration(number / 1000)

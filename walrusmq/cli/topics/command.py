@@ -35,6 +35,8 @@ from walrusmq.cli.topics.setting_effects import (
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.servers import Servers
+from walrusmq.findings.mirrors import in_words
+from walrusmq.protocol import mirrors
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
@@ -296,8 +298,11 @@ def _show(details: dict[str, Any], records: str, replication: Replication) -> No
         tell(str(replication))
     for line in retention_lines(details["retention"] or {}):
         tell(line, err=True)  # scripts take the lines below the headings for partitions
+    if mirror := mirrors.Mirror.of(details["configs"] or {}):
+        tell(f"a mirror {in_words(mirror, clocks.wall_ms())}. Producers wait for `walrusmq copy --promote`", err=True)
     for name, value in (details["configs"] or {}).items():
-        tell(f"{name}={value}")
+        if not (mirror and name in mirrors.CONFIGS):
+            tell(f"{name}={value}")
 
 
 @topics.command("alter")

@@ -1,0 +1,33 @@
+"""A *mirror* is a topic that only ``walrusmq copy`` writes to. The copy keeps its state in three of its configs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+COPY_CLIENT_ID = "walrusmq-copy"
+"""A mirror takes the batches of this client, if its user has the right ALTER on the topic."""
+
+SOURCE = "walrus.mirror"
+FED_MS = "walrus.mirror.fed.ms"
+LAG = "walrus.mirror.lag"
+CONFIGS = (SOURCE, FED_MS, LAG)
+
+
+class Mirror(NamedTuple):
+    """What the copy has said last about a mirror."""
+
+    source: str
+    fed_ms: int
+    lag: int
+    """How many offsets the source had beyond the mirror's at that time."""
+
+    @classmethod
+    def of(cls, configs: Mapping[str, str | None]) -> Mirror | None:
+        """Read a topic's valid configs. None if it is no mirror."""
+        source = (configs.get(SOURCE) or "").strip()
+        return cls(source, int(configs.get(FED_MS) or 0), int(configs.get(LAG) or 0)) if source else None
+
+    def as_configs(self) -> dict[str, str]:
+        """The inverse of `of`."""
+        return dict(zip(CONFIGS, map(str, self), strict=True))
