@@ -44,7 +44,7 @@ LAST_CODEC = 4
 MAX_SEQUENCE = 2**31 - 1
 
 PLACED = -2
-"""The base sequence of a *placed* batch, an extension for ``walrusmq copy --keep-offsets``.
+"""The base sequence of a *placed* batch, an extension for ``walrusmq copy``.
 
 Such a batch names its own first offset, and is stored only if the log ends there. It may have gaps or no records, as
 after compaction. It has no producer. In a Produce request, its base offset is the bitwise complement of its first

@@ -148,7 +148,7 @@ def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal,
     snapshot = newest_snapshot(store)
     terminal.run("walrusmq topics delete orders --yes; walrusmq produce other later")
 
-    recipe = snippets("docs/guides/backup.md")[-1].replace("localhost:9592", rescue).replace("live:9092", live)
+    recipe = snippets("docs/guides/backup.md")[-2].replace("localhost:9592", rescue).replace("live:9092", live)
     recipe = recipe.replace("s3://records/rescue", (tmp_path / "other").as_uri())
     serve, copy = commands(recipe.replace("SNAPSHOT_URL", snapshot.as_uri()))
     terminal.serve(serve)
@@ -157,6 +157,22 @@ def test_one_deleted_topic_comes_back_into_a_running_cluster(terminal: Terminal,
     assert terminal.run("walrusmq consume orders; walrusmq consume other") == "tea\nmilk\nlater\n"
     assert terminal.run("walrusmq consume orders --group billing") == "milk\n"
     assert list(store.glob("*/snapshots")) == [snapshot.parent], "a later restore finds only the live cluster"
+
+
+def test_one_deleted_topic_comes_back_from_a_clusters_backup(cluster: Terminal) -> None:
+    rescue = free_address()
+    cluster.run("mkdir backup; cp -r walrus-data/metadata walrus-data/node.json walrus-data/topics backup")
+    cluster.run("walrusmq topics delete logs --yes")
+    (live, *_) = json.loads(cluster.run("walrusmq nodes --json"))["nodes"]
+
+    recipe = snippets("docs/guides/backup.md")[-1].replace("/backups/monday/node-1", "backup")
+    *prepare, serve = commands(recipe.replace("localhost:9592", rescue))
+    cluster.run("\n".join(prepare))
+    cluster.serve(serve)
+    cluster.run(f"walrusmq copy logs --from {rescue} --to {live['listen']}")
+
+    assert cluster.run(f"walrusmq consume logs -b {live['listen']}") == "hello\n"
+    assert len(json.loads(cluster.run(f"walrusmq nodes --json -b {live['listen']}"))["nodes"]) == 3
 
 
 WHOLE_NODES = ("--growth", "--merges", "--brokers", "--store")

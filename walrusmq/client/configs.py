@@ -39,6 +39,11 @@ def configs_in(response: Any, what: str) -> dict[str, Config]:
     """The configs of a response, by name. Raises BrokerError."""
     result = the_one(response.results, what)
     check(result.error_code, what, result.error_message)
+    return configs_of(result)
+
+
+def configs_of(result: Any) -> dict[str, Config]:
+    """The configs of one resource in a response, by name."""
     return {
         config.name: Config(config.name, config.value, config.config_source not in OWN_SOURCES, config.documentation)
         for config in result.configs

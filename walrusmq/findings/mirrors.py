@@ -27,7 +27,7 @@ def about_mirrors(mirrors: Mapping[str, Mirror], now_ms: int) -> list[Finding]:
     for name, mirror in sorted(mirrors.items()):
         alike.setdefault((now_ms - mirror.fed_ms < UNFED_MS, mirror.source), []).append(name)
 
-    findings = []
+    findings: list[Finding] = []
     for (is_fed, source), names in sorted(alike.items())[:MAX_SOURCES]:
         oldest = Mirror(source, min(mirrors[name].fed_ms for name in names), sum(mirrors[name].lag for name in names))
         kind = "a mirror" if len(names) == 1 else "mirrors"

@@ -1,9 +1,8 @@
-"""``walrusmq copy``: each record arrives once, and each group goes on at the same record."""
+"""``walrusmq copy --renumber``: each record arrives once, and each group goes on at the same record."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import shutil
 import subprocess
@@ -11,7 +10,6 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -31,11 +29,9 @@ from support.processes.copying import (
 from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
-from walrusmq.cli.copy import journal, keys, partitions
-from walrusmq.cli.copy.passes import Transfer
+from walrusmq.cli.copy import journal, keys, partitions, settings
 from walrusmq.cli.copy.sides import Side
 from walrusmq.cli.copy.waypoints import Waypoint
-from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client import Acl, TopicPartition
 from walrusmq.testing import Broker
 
@@ -46,7 +42,7 @@ Copy = Callable[..., tuple[int, str]]
 def copy(source: Broker, target: Broker, capsys: pytest.CaptureFixture[str]) -> Copy:
     def run(*words: str) -> tuple[int, str]:
         to = () if "--to" in words else ("--to", target.bootstrap_servers)
-        code = main(["copy", "--from", source.bootstrap_servers, *to, *words])
+        code = main(["copy", "--from", source.bootstrap_servers, *to, "--renumber", *words])
         return code, "".join(reversed(capsys.readouterr()))
 
     return run
@@ -55,6 +51,7 @@ def copy(source: Broker, target: Broker, capsys: pytest.CaptureFixture[str]) -> 
 @pytest.fixture(autouse=True)
 def quick_takeovers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal, "TAKEOVER_S", 0)
+    monkeypatch.setattr(settings, "SPREAD_S", 0)
 
 
 @pytest.fixture
@@ -64,7 +61,7 @@ def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_records_and_settings_arrive_unchanged(source: Broker, target: Broker, copy: Copy) -> None:
-    source.create_topic("t", partitions=3, retention_ms=-1, segment_ms=123_456, min_insync_replicas=1)
+    source.create_topic("t", partitions=3, retention_ms=-1, segment_ms=123_456, min_insync_replicas=2)
     with Producer(source.bootstrap_servers, compression_type="gzip") as producer:
         producer.send(
             "t", None, key=b"", partition=2, timestamp_ms=7, headers=[("a", None), ("a", b""), ("ä", b"\xff")]
@@ -74,43 +71,26 @@ def test_records_and_settings_arrive_unchanged(source: Broker, target: Broker, c
     code, said = copy("--all", "--json")
     result = json.loads(said.splitlines()[-1])
     assert (code, result["records"]) == (0, {"t": 3})
-    assert result["notes"] == ["t: min.insync.replicas=1 isn't copied, since it is about the source's nodes"]
+    assert result["notes"] == ["t: min.insync.replicas=2 isn't copied, since it is about the source's nodes"]
     assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
     with Admin(target.bootstrap_servers) as admin:
         assert len(admin.describe_topics("t")[0].partitions) == 3
         own = {name: each.value for name, each in admin.describe_configs("t").items() if not each.is_default}
     assert own == {"retention.ms": "-1", "segment.ms": "123456"}
-    assert copy("t") == (0, "copied 0 records of t, and the offsets of 0 groups\n")
+    assert copy("t") == (0, f"{result['notes'][0]}\ncopied 0 records of t, and the offsets of 0 groups\n")
 
 
-def test_it_says_before_the_first_record_that_offsets_will_differ_and_gives_the_new_ends(
-    source: Broker, target: Broker, copy: Copy, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_each_run_gives_the_new_ends(source: Broker, copy: Copy) -> None:
     source.create_topic("t", partitions=2)
     for value in "abcde":
         source.send("t", value, partition=0)
     delete_records(source.bootstrap_servers, "t", 2)
 
-    with killed_at(3, arrives=False):
-        copy("t")
-    assert target.records("t") == []
-    said = capsys.readouterr().err
-    assert "t gets other offsets on the target" in said
-    assert "copy it with --keep-offsets" in said
-
+    assert copy("t")[0] == 0
     code, said = copy("t", "--json")
     assert (code, "the end offsets of t differ on the target (t-0: 5 is now 3)" in said) == (0, True)
     changed = json.loads(said.splitlines()[-1])["changed_ends"]
     assert changed == [{"topic": "t", "partition": 0, "source": 5, "target": 3}]
-
-
-def test_a_single_marker_at_the_end_counts_as_other_offsets(source: Broker, copy: Copy) -> None:
-    source.create_topic("t")
-    fill_with_gaps(source.bootstrap_servers, "t", 1)
-
-    code, said = copy("t")
-    assert code == 0
-    assert said.count("t gets other offsets on the target") == said.count("(t-0: 3 is now 2)") == 1
 
 
 def test_the_brokers_retention_is_carried_and_what_is_not_is_named(
@@ -124,11 +104,15 @@ def test_the_brokers_retention_is_carried_and_what_is_not_is_named(
     code, said = copy("t")
     assert code == 0
     assert "t: the target refuses min.compaction.lag.ms=50" in said
-    assert "t keeps its own segment.ms=6000 on the target, instead of 5000" in said
-    assert "t: set message.timestamp.type=LogAppendTime after the switch" in said
+    assert "t has segment.ms=5000 on the source, and 6000 on the target" in said
     assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
     with Admin(target.bootstrap_servers) as admin:
-        assert admin.describe_configs("t")["retention.ms"].value == "-1"
+        configs = admin.describe_configs("t")
+    assert (configs["retention.ms"].value, configs["message.timestamp.type"].value) == ("-1", "LogAppendTime")
+
+    source.send("t", "b")
+    assert copy("t")[0] == 0
+    assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
 
 
 @pytest.mark.usefixtures("small_batches")
@@ -185,7 +169,7 @@ def test_a_late_batch_of_a_killed_run_is_not_doubled(
 ) -> None:
     for value in "ab":
         source.send("t", value)
-    with killed_at(3, arrives=False) as late:
+    with killed_at(4, arrives=False) as late:
         copy("t")
     for value in "cd":
         source.send("t", value)
@@ -208,7 +192,7 @@ def test_records_that_either_side_has_removed_meanwhile_do_not_confuse_it(
 ) -> None:
     for value in "abcdefghi":
         source.send("t", value)
-    with killed_at(3):
+    with killed_at(4):
         copy("t")
     delete_records(target.bootstrap_servers, "t", 3)
     delete_records(source.bootstrap_servers, "t", 5)
@@ -228,10 +212,10 @@ async def test_offsets_may_jump_on_either_side_but_lost_records_are_refused(
         return "{}:{}".format(*node.listen_address)
 
     def run(first: str, second: str) -> int:
-        return main(["copy", "t", "--from", first, "--to", second])
+        return main(["copy", "t", "--renumber", "--from", first, "--to", second])
 
     def interrupted() -> None:
-        with killed_at(3):
+        with killed_at(4):
             run(source.bootstrap_servers, there())
 
     def resumed_and_copied_on() -> None:
@@ -246,7 +230,7 @@ async def test_offsets_may_jump_on_either_side_but_lost_records_are_refused(
 
     def refused_with_newer_waypoints() -> None:
         with Producer(there()) as producer:
-            for waypoint in waypoints[2:]:
+            for waypoint in waypoints[3:]:
                 producer.send(journal.TOPIC, waypoint.value)
         assert run(source.bootstrap_servers, there()) == 1
         assert "t-0 on the target has lost records that were copied" in capsys.readouterr().err
@@ -269,7 +253,7 @@ def test_it_resumes_after_the_target_has_compacted_what_arrived(source: Broker, 
     source.create_topic("t", cleanup_policy="compact")
     for number, key in enumerate("abaaaabcd"):
         source.send("t", str(number), key=key)
-    with killed_at(4):
+    with killed_at(5):
         copy("t")
     target.compact()
     assert copy("t")[0] == 0
@@ -303,7 +287,7 @@ def test_a_setting_that_came_after_its_topics_records_is_named(
     code, said = copy("t")
     assert (code, setting in said) == (1, True)
     with Admin(target.bootstrap_servers) as admin:
-        admin.alter_configs("t", {setting: lax})
+        admin.alter_configs("t", {setting: lax, "retention.ms": "-1"})
     assert copy("t")[0] == 0
     assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
 
@@ -328,92 +312,10 @@ def test_the_guides_example_is_true(
     assert "".join(reversed(capsys.readouterr())) == printed
 
 
-@pytest.fixture
-def while_following(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], object]], None]:
-    """Has something happen after the first pass of ``--follow``. The copy then goes on as after Ctrl-C."""
-
-    def arrange(event: Callable[[], object]) -> None:
-        async def follow(transfer: Transfer, _: asyncio.Event) -> None:
-            await transfer._full_pass()
-            await asyncio.to_thread(event)
-
-        monkeypatch.setattr(Transfer, "follow", follow)
-
-    return arrange
-
-
-@pytest.mark.parametrize("event", ["transaction", "partitions", "journal", "new journal", "group"])
-def test_following_does_not_end_well_unless_the_switch_is_safe(
-    source: Broker, target: Broker, copy: Copy, while_following: Any, event: str
-) -> None:
-    def hold_back() -> None:
-        stack.enter_context(producer.transaction())
-        producer.send("t", "open")
-        source.send("t", "behind it")
-
-    def replace_journal() -> None:
-        admin.delete_topic(journal.TOPIC)
-        admin.create_topic(journal.TOPIC, partitions=1)
-
-    source.send("t", "a")
-    commit(source.bootstrap_servers, "g", "t", 0)
-    with contextlib.ExitStack() as stack:
-        admin = stack.enter_context(Admin(target.bootstrap_servers))
-        producer = stack.enter_context(Producer(source.bootstrap_servers, transactional_id="open"))
-        happen, reason = {
-            "transaction": (hold_back, "an open transaction holds back the rest of t-0"),
-            "partitions": (lambda: admin.add_partitions("t", 2), "1 partition on the source, but 2 on the target"),
-            "journal": (lambda: admin.delete_topic(journal.TOPIC), journal.LOST),
-            "new journal": (replace_journal, journal.LOST),
-            "group": (lambda: commit(target.bootstrap_servers, "g", "t", 1), "it is further ahead in t-0"),
-        }[event]
-        while_following(happen)
-        code, said = copy("t", "--follow")
-    assert (code, reason in said) == (1, True), said
-
-
-def test_following_forgets_a_group_that_is_gone_and_restores_one_that_the_target_lost(
-    source: Broker, target: Broker, copy: Copy, while_following: Any
-) -> None:
-    def delete_groups() -> None:
-        for side, group in ((source, "past"), (target, "g")):
-            with Admin(side.bootstrap_servers) as admin:
-                admin.delete_group(group)
-
-    source.send("t", "a")
-    commit(source.bootstrap_servers, "past", "t", 9)
-    commit(source.bootstrap_servers, "g", "t", 1)
-    while_following(delete_groups)
-    assert (copy("t", "--follow")[0], committed(target.bootstrap_servers, "g")) == (0, 1)
-
-
-def test_following_restores_offsets_that_have_expired_on_the_target(
-    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    full_pass, seen = Transfer._full_pass, []
-
-    async def then_expire(transfer: Transfer) -> Any:
-        offsets = await full_pass(transfer)
-        seen.append(committed(target.bootstrap_servers, "g"))
-        if len(seen) == 2:
-            raise Failed("enough")
-        with Admin(target.bootstrap_servers) as admin:
-            admin.delete_group("g")
-        return offsets
-
-    source.send("t", "a")
-    commit(source.bootstrap_servers, "g", "t", 1)
-    for name in ("PAUSE_S", "FULL_PASS_EVERY_S", "RECHECK_GROUPS_S"):
-        monkeypatch.setattr(f"walrusmq.cli.copy.passes.{name}", 0)
-    monkeypatch.setattr(Transfer, "_full_pass", then_expire)
-    copy("t", "--follow")
-    assert seen == [1, 1]
-
-
 def test_it_refuses_to_mix_with_other_records(source: Broker, target: Broker, copy: Copy) -> None:
     def refusal(*words: str) -> str:
         code, said = copy(*words)
-        assert (code, said.count("\n")) == (1, 1), said
+        assert (code, "delete the" in said) == (1, False), said
         return said
 
     for topic in ("used", "t", "again", "wide"):
@@ -428,7 +330,7 @@ def test_it_refuses_to_mix_with_other_records(source: Broker, target: Broker, co
     assert "t-0 on the target has records that this copy didn't write, from offset 1" in refusal("t")
     assert [each.value for each in target.records("t")] == [b"a", b"foreign"]
     delete_records(target.bootstrap_servers, "t", 2)
-    assert "has had records that this copy didn't write" in refusal("t")
+    assert "has records that this copy didn't write" in refusal("t")
     with Admin(source.bootstrap_servers) as admin:
         admin.delete_topic("again")
     source.send("again", "new")
@@ -436,30 +338,9 @@ def test_it_refuses_to_mix_with_other_records(source: Broker, target: Broker, co
     target.create_topic("wide", partitions=2)
     assert "wide has 1 partition on the source, but 2 on the target" in refusal("wide")
     assert "the same cluster" in refusal("t", "--to", f"localhost:{source.port}")
-    assert "the source: topic nope: there is no such topic" in refusal("nope")
-    assert f"`walrusmq topics list -b {source.bootstrap_servers}`" in refusal("nope")
+    assert "the source has no topic nope" in refusal("nope")
     target.send(journal.TOPIC, "[]")
     assert "that this version of `walrusmq copy` didn't write" in refusal("t")
-
-
-def test_groups_that_have_switched_are_left_alone(source: Broker, target: Broker, copy: Copy) -> None:
-    for value in "abc":
-        source.send("t", value)
-    assert copy("t")[0] == 0
-    for group in ("active", "ahead", "plain"):
-        commit(source.bootstrap_servers, group, "t", 1)
-    commit(target.bootstrap_servers, "ahead", "t", 3)
-    assert (copy("t", "--no-groups")[0], committed(target.bootstrap_servers, "plain")) == (0, None)
-    with Consumer(
-        target.bootstrap_servers, "t", group="active", auto_offset_reset="earliest", enable_auto_commit=False
-    ) as consumer:
-        consumer.getone()
-        code, said = copy("t")
-    assert code == 1
-    assert "group active isn't up to date: it has active members on the target" in said
-    assert "group ahead isn't up to date: it is further ahead in t-0 on the target" in said
-    assert [committed(target.bootstrap_servers, group) for group in ("active", "ahead", "plain")] == [None, 3, 1]
-    assert (copy("t", "-g", "plain")[0], copy("t", "-g", "typo")[0]) == (0, 1)
 
 
 def test_an_open_transaction_is_named_and_not_copied(source: Broker, target: Broker, copy: Copy) -> None:
@@ -496,7 +377,7 @@ def test_a_topic_that_keeps_records_longer_since_the_first_run_is_named(source: 
     with Admin(source.bootstrap_servers) as admin:
         admin.alter_configs("t", {"cleanup.policy": "compact"})
     code, said = copy("t")
-    assert (code, "t deletes records sooner on the target" in said) == (0, True)
+    assert (code, "t deletes records sooner on the target: give it cleanup.policy=compact" in said) == (1, True)
 
 
 def test_a_group_that_still_reads_on_the_source_is_named(source: Broker, copy: Copy) -> None:
@@ -578,7 +459,7 @@ def test_a_late_batch_that_takes_the_place_of_other_records_is_named_by_each_run
     source.create_topic("t", cleanup_policy="compact")
     for key in "abc":
         source.send("t", "old", key=key)
-    with killed_at(3, arrives=False) as late:
+    with killed_at(4, arrives=False) as late:
         copy("t")
     source.send("t", "new", key="a")
     source.compact()
@@ -598,7 +479,7 @@ def test_each_side_has_its_own_login_and_tls_and_needs_only_the_rights_in_the_gu
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reading = [Acl.allow("ada", right, topic="t") for right in ("Read", "DescribeConfigs")]
-    reading += [Acl.allow("ada", "Describe", group="g"), Acl.allow("eve", "Read", group="g")]
+    reading += [Acl.allow("ada", "Describe", group="*"), Acl.allow("eve", "Read", group="g")]
     reading += [Acl.allow("eve", "Read", topic="t")]
     writing = [Acl.allow("bob", right, topic="t") for right in ("Create", "Read", "Write", "Alter", "AlterConfigs")]
     writing += [Acl.allow("bob", right, topic=journal.TOPIC) for right in ("Create", "Read", "Write")]

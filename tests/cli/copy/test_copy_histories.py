@@ -29,7 +29,7 @@ class History:
         self.producer = stack.enter_context(Producer(self.there, transactional_id="x"))
         self.admin = stack.enter_context(Admin(self.there))
         self.chance, self.is_compacted = chance, is_compacted
-        self.options = ["--keep-offsets"] if keeps_offsets else []
+        self.options = [] if keeps_offsets else ["--renumber"]
         self.offsets: dict[bytes, int] = {}
         self.commits: dict[str, int] = {}
         self.sent = self.start = self.successes = 0
@@ -81,7 +81,7 @@ class History:
         commit(self.there, group, "t", self.commits[group])
 
     def interrupt(self) -> None:
-        with killed_at(self.chance.randint(1, 5), arrives=self.chance.random() < 0.5):
+        with killed_at(self.chance.randint(1, 6), arrives=self.chance.random() < 0.5):
             self.copy()
 
     def copy(self) -> None:
@@ -94,9 +94,9 @@ class History:
             admin.delete_topic("t")
 
     def check(self, theirs: list[Any], ours: list[Any]) -> None:
-        if self.options:
+        if not self.options:
             assert all(self.offsets[each.value] == each.offset for each in ours if each.value and each.key != b"filler")
-            assert bounds(self.here, "t") == bounds(self.there, "t")
+            assert bounds(self.here, "t")[1] == bounds(self.there, "t")[1]
             assert {group: committed(self.here, group) for group in self.commits} == self.commits
         if self.is_compacted:
             assert table(ours) == table(theirs)

@@ -34,7 +34,7 @@ def started(folder: Path, source: str, target: str, *words: str) -> ForkedComman
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("options", [[], ["--keep-offsets"]])
+@pytest.mark.parametrize("options", [[], ["--renumber"]])
 def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
     source: Broker, target: Broker, tmp_path: Path, options: list[str]
 ) -> None:
@@ -49,8 +49,7 @@ def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
         with Admin(source.bootstrap_servers) as admin:
             admin.add_partitions("t", 2)
             admin.delete_topic("gone")
-        # a pass that has just begun waits for that topic until its requests time out
-        target.wait_for(lambda: "gone was deleted" in (tmp_path / "log").read_text(), timeout=3 * PROCESS_PATIENCE_S)
+        target.wait_for(lambda: "gone was deleted" in (tmp_path / "log").read_text(), timeout=PROCESS_PATIENCE_S)
         source.send("t", "c", partition=1)
         source.send("new", "d")
         commit(source.bootstrap_servers, "g", "t", 2)
@@ -58,7 +57,11 @@ def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
         assert process.wait(PROCESS_PATIENCE_S) == 0
     finally:
         process.kill()
-    assert (tmp_path / "log").read_text().endswith("copied 4 records of 2 topics, and the offsets of 1 group\n")
+    assert (
+        (tmp_path / "log")
+        .read_text()
+        .endswith("copied 4 records of 2 topics, and the offsets of 1 group. Promoted new, t\n")
+    )
     assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
     assert committed(target.bootstrap_servers, "g") == 2
 
@@ -81,7 +84,10 @@ def test_runs_that_overlap_or_are_killed_double_nothing_while_segments_move_and_
         cluster.create_topic("t", partitions=2)
         for number in range(6):
             before = arrived()
-            runs = [started(tmp_path, source.bootstrap_servers, cluster.bootstrap_servers, "t") for _ in range(2)]
+            runs = [
+                started(tmp_path, source.bootstrap_servers, cluster.bootstrap_servers, "t", "--renumber")
+                for _ in range(2)
+            ]
             source.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
             if number == 3:
                 before = arrived()
@@ -132,12 +138,12 @@ def test_with_apache_kafka_a_group_goes_on_at_the_right_record_after_interruptio
         assert consumed_by(first, group, topic, 23_456) == values[:23_456]
         assert committed(first, group) == records[23_455].offset + 1
         for number in (signal.SIGKILL, signal.SIGINT, signal.SIGKILL):
-            before, process = arrived(), started(tmp_path, first, second, topic, "-g", group)
+            before, process = arrived(), started(tmp_path, first, second, topic, "-g", group, "--renumber")
             target.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
             process.send_signal(number)
             assert process.wait(PROCESS_PATIENCE_S) in (-signal.SIGKILL, 130)
         assert arrived() < len(values)
-        assert started(tmp_path, first, second, topic, "-g", group).wait(PROCESS_PATIENCE_S) == 0
+        assert started(tmp_path, first, second, topic, "-g", group, "--renumber").wait(PROCESS_PATIENCE_S) == 0
         assert_same(first, second, topic)
         assert ("the target refuses walrus.segment.entries" in (tmp_path / "log").read_text()) == bool(only_ours)
         assert consumed_by(second, group, topic, 10) == values[23_456:23_466]
@@ -166,15 +172,13 @@ def test_records_from_apache_kafka_keep_their_offsets_though_the_copy_and_a_node
         delete_records(kafka, topic, 1_000)
 
         for number in range(3):
-            before, process = arrived(), started(tmp_path, kafka, ours, topic, "--keep-offsets")
+            before, process = arrived(), started(tmp_path, kafka, ours, topic)
             cluster.wait_for(lambda before=before: arrived() > before + 1_000, timeout=PROCESS_PATIENCE_S)
             if number == 1:
                 cluster.leader(topic).kill()
             process.kill()
             process.wait(PROCESS_PATIENCE_S)
 
-        assert started(tmp_path, kafka, ours, topic, "--keep-offsets").wait(PROCESS_PATIENCE_S) == 0
+        assert started(tmp_path, kafka, ours, topic).wait(PROCESS_PATIENCE_S) == 0
         assert_same_offsets(kafka, ours, topic)
-        assert started(tmp_path, ours, kafka, topic, "--keep-offsets").wait(PROCESS_PATIENCE_S) == 1
-        assert "only WalrusMQ can keep offsets" in (tmp_path / "log").read_text()
         theirs.delete_topic(topic)

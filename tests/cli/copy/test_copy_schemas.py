@@ -208,6 +208,52 @@ async def test_a_registry_without_contexts_is_listed_whole():
     }
     with planned_registry() as server:
         server.by_path = {path: (200, answer) for path, answer in answers.items()}
-        listing = await RegistrySide("source", "--from-registry", server.url).listing()
+        listing = await RegistrySide("source", SchemaRegistry(server.url)).listing()
 
     assert {place: entry.id for place, entry in listing.items()} == {("a", 1): 7}
+
+
+def test_built_in_registries_are_found_and_copied_once_a_topic_uses_them(source, target, copy):
+    register(source, "a-value", "message Ebb {}")
+    ask(source, "PUT", "/config/letters-value", {"alias": "a-value"})
+    source.send("plain", "x")
+    source.send("letters", b"\0\0\0\0\1\0")
+
+    assert copy("plain", by_rest=False)[0] == 0
+    assert ask(target, "GET", "/subjects") == []
+
+    assert copy("letters", by_rest=False)[0] == 0
+    assert ask(target, "GET", "/subjects/letters-value/versions/1")["id"] == 1
+
+
+def test_a_clash_matters_only_to_topics_with_schemas_and_to_clients_that_switch_registries(source, target, copy):
+    register(source, "a-value", "message Ebb {}")
+    register(target, "other", "message Flood {}")
+    for topic in ("a", "plain"):
+        source.send(topic, "x")
+
+    assert copy("plain", by_rest=False)[0] == 0
+    assert copy("a", by_rest=False)[0] == 1
+    assert copy("a", "--no-schemas", by_rest=False)[0] == 0
+
+
+@pytest.mark.slow
+def test_following_brings_a_schema_before_its_record_and_stops_only_the_topic_that_clashes(source, target, copier):
+    register(source, "a-value", "message Ebb {}")
+    assert ask(target, "GET", "/subjects") == []  # a test broker's registry starts at its first use
+    for topic in "ab":
+        source.create_topic(topic)
+    follower = copier.follow("--all")
+
+    schema_id = register(source, "b-value", "message Neap {}")
+    source.send("b", "x")
+    target.wait_for_records("b", 1)
+    assert "Neap" in ask(target, "GET", f"/schemas/ids/{schema_id}")["schema"]
+
+    register(target, "other", "message Flood {}")
+    register(source, "a-value", "message Ebb { int32 depth = 1; }")
+    for topic in "ab":
+        source.send(topic, "y")
+    follower.says("a isn't copied, since id 3 is version 2 of a-value on the source")
+    target.wait_for_records("b", 2)
+    assert target.records("a") == []

@@ -50,7 +50,7 @@ def run(source: Broker, capsys: pytest.CaptureFixture[str]) -> Copy:
 
 @pytest.fixture
 def copy(run: Copy, target: Broker) -> Copy:
-    return lambda *words: run(target.bootstrap_servers, "--keep-offsets", *words)
+    return lambda *words: run(target.bootstrap_servers, *words)
 
 
 @pytest.fixture(autouse=True)
@@ -174,7 +174,7 @@ def test_late_batches_and_lost_answers_double_nothing(
     source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send(source, "ab")
-    with killed_at(3, arrives=False) as late:
+    with killed_at(4, arrives=False) as late:
         copy("t")
     send(source, "cdefg")
     produce = Side.produce
@@ -281,21 +281,6 @@ def test_it_stops_while_a_missed_tombstone_finds_no_free_offset(
     assert [(each.offset, each.value) for each in target.records("t") if each.key == b"a"] == [(0, b"a"), (7, None)]
 
 
-@pytest.mark.parametrize("configs", [{}, {"retention_ms": -1}, {"walrus_deletion_protection": "true"}])
-def test_the_first_offset_follows_the_source_unless_the_target_is_set_to_keep_records(
-    source: Broker, target: Broker, copy: Copy, configs: dict[str, object]
-) -> None:
-    target.create_topic("t", **configs)
-    send(source, "abcde")
-    delete_records(source.bootstrap_servers, "t", 1)
-    assert copy("t")[0] == 0
-    delete_records(source.bootstrap_servers, "t", 3)
-
-    code, said = copy("t")
-    assert (code, ("t keeps records on the target" if configs else "deleted on the target too") in said) == (0, True)
-    assert [each.offset for each in target.records("t")] == ([1, 2, 3, 4] if configs else [3, 4])
-
-
 def test_records_that_the_source_has_deleted_too_early_are_reported_and_move_no_others(
     source: Broker, target: Broker, copy: Copy
 ) -> None:
@@ -306,19 +291,22 @@ def test_records_that_the_source_has_deleted_too_early_are_reported_and_move_no_
 
     code, said = copy("t")
     assert (code, "the source has deleted offsets 2 to 3 of t-0" in said) == (1, True)
-    assert_same_offsets(source.bootstrap_servers, target.bootstrap_servers, "t")
+    assert [(each.offset, each.value) for each in target.records("t")] == [(0, b"a"), (1, b"b"), (4, b"e"), (5, b"f")]
 
 
 def test_a_copy_goes_on_only_in_the_way_in_which_it_began(source: Broker, target: Broker, run: Copy) -> None:
     there = target.bootstrap_servers
     for name in ("kept", "plain"):
         source.send(name, "a")
-    assert run(there, "kept", "--keep-offsets")[0] == run(there, "plain")[0] == 0
+    assert run(there, "kept")[0] == run(there, "plain", "--renumber")[0] == 0
 
-    code, said = run(there, "kept")
-    assert (code, "was copied with --keep-offsets: add that option" in said) == (1, True)
+    for name in ("kept", "plain"):
+        fill_with_gaps(source.bootstrap_servers, name, 3, 1)
+    assert run(there, "kept", "--renumber")[0] == run(there, "plain")[0] == 0
+    assert [[each.offset for each in target.records(name)] for name in ("kept", "plain")] == [[0, 1, 5], [0, 1, 2]]
+
     code, said = run(there, "plain", "--keep-offsets")
-    assert (code, "was copied without --keep-offsets: leave out that option" in said) == (1, True)
+    assert (code, "began with new offsets, and goes on so" in said) == (1, True)
 
     with Admin(source.bootstrap_servers) as admin:
         admin.delete_topic("plain")
@@ -342,7 +330,7 @@ def test_a_target_with_other_records_is_refused_before_any_write(
     assert topics_of(target.bootstrap_servers) == ["t"]
 
 
-def test_another_kind_of_broker_is_refused_before_any_write(
+def test_another_kind_of_broker_gets_only_records_that_keep_their_offsets_unless_told(
     source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ask = Side.ask
@@ -353,25 +341,35 @@ def test_another_kind_of_broker_is_refused_before_any_write(
 
     monkeypatch.setattr(Side, "ask", like_kafka)
     send(source, "a")
+    fill_with_gaps(source.bootstrap_servers, "gaps", 1)
 
-    code, said = copy("t")
-    assert (code, "the target is another broker, such as Kafka: leave out --keep-offsets" in said) == (1, True)
+    code, said = copy("--all")
+    assert (code, "the target is another broker, such as Kafka. Add --renumber" in said) == (1, True)
     assert topics_of(target.bootstrap_servers) == []
+    assert copy("t")[0] == 0
+
+    fill_with_gaps(source.bootstrap_servers, "t", 3, 1)
+    code, said = copy("t")
+    assert (code, "would get other offsets from 1 on. Add --renumber" in said) == (1, True)
+    assert [each.offset for each in target.records("t")] == [0]
+
+    assert copy("t", "--renumber")[0] == copy("t")[0] == 0
+    assert [each.offset for each in target.records("t")] == [0, 1, 2]
 
 
 async def test_an_older_node_is_refused_before_any_write(
     source: Broker, run: Copy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send(source, "a")
+    await asyncio.to_thread(fill_with_gaps, source.bootstrap_servers, "t", 1)
     monkeypatch.setattr(walrusmq, "__version__", "0.12.0")
 
     async with running_node(tmp_path, **SMALL) as node:
         code, said = await asyncio.to_thread(run, "{}:{}".format(*node.listen_address), "t", "--keep-offsets")
-        assert (code, "node 1 of the target has 0.12.0, which can't keep offsets: upgrade" in said) == (1, True)
+        assert (code, "node 1 of the target has 0.12.0, and needs 0.13" in said) == (1, True)
         assert not node.image.topics
 
 
-async def test_the_jump_of_a_restored_source_is_refused_before_any_write(
+async def test_the_jump_of_a_restored_source_is_refused_only_if_records_follow_it(
     target: Broker, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def there() -> str:
@@ -384,11 +382,15 @@ async def test_the_jump_of_a_restored_source_is_refused_before_any_write(
     async with running_node(tmp_path / "data", **SMALL) as node:
         await asyncio.to_thread(write)
     async with running_node(shutil.copytree(tmp_path / "data", tmp_path / "restored"), **SMALL) as node:
+        words = ["copy", "t", "--from", there(), "--to", target.bootstrap_servers]
+        assert await asyncio.to_thread(main, words) == 0
+        assert [each.offset for each in await asyncio.to_thread(target.records, "t")] == [0]
+
+        await asyncio.to_thread(target.reset)
         await asyncio.to_thread(write)
-        words = ["copy", "t", "--keep-offsets", "--from", there(), "--to", target.bootstrap_servers]
         assert await asyncio.to_thread(main, words) == 1
 
-    assert "can skip at most 1,000,000,000,000 offsets: leave out --keep-offsets" in capsys.readouterr().err
+    assert "can skip at most 1,000,000,000,000 offsets. Add --renumber" in capsys.readouterr().err
     assert await asyncio.to_thread(topics_of, target.bootstrap_servers) == []
 
 

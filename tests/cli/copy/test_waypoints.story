@@ -9,7 +9,7 @@
 
 ## A waypoint is read as it was written
 >>> first.encode().decode()
-| {"format":1,"key":["t","id",2],"number":0,"run":"run","origin":"cluster/topic","source_offset":10,"target_offset":100,"producer_id":7,"sequence":2147483646,"steps":[0],"room":0,"is_repair":false,"has_unchecked_keys":true,"hole":[]}
+| {"format":1,"key":["t","id",2],"number":0,"run":"run","origin":"cluster/topic","source_offset":10,"target_offset":100,"producer_id":7,"sequence":2147483646,"steps":[0],"room":0,"is_repair":false,"has_unchecked_keys":true,"hole":[],"turn":0,"is_exact":false,"marks_commits":false}
 >>> Waypoint.decode(first.encode()) == first
 | True
 >>> is_read(hole=[1, 2, 3]), is_read(hole=..., has_unchecked_keys=...), is_read(steps=[0, 1, 2])

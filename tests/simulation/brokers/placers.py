@@ -1,4 +1,4 @@
-"""Producers of placed batches, which name their offsets and have gaps, as ``copy --keep-offsets`` sends them."""
+"""Producers of placed batches, which name their offsets and have gaps, as ``copy`` sends them."""
 
 from __future__ import annotations
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -46,13 +47,34 @@ def registry_options(default: str) -> Callable[[Callable[..., Any]], Callable[..
     return add
 
 
-def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
+def side_registry_options(side: str, role: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add ``--from-registry``, ``--from-registry-user`` and so on, for a command with two clusters."""
+
+    def add(function: Callable[..., Any]) -> Callable[..., Any]:
+        shared: dict[str, Any] = {"cls": Option, "section": f"The {role}"}
+        stored: dict[str, Any] = {
+            "is_rare": True,
+            "expose_value": False,
+            "callback": partial(_store_in_context, side=side),
+        }
+        for flag, (metavar, meaning) in reversed(_OPTIONS.items()):
+            plain = meaning.partition(" Default: ")[0]
+            function = click.option(f"--{side}{flag[1:]}", metavar=metavar, help=plain, **shared, **stored)(function)
+
+        meaning = f"The {role}'s schema registry. Default: its built-in one."
+        return click.option(f"--{side}-registry", metavar="URL,...", help=meaning, **shared)(function)
+
+    return add
+
+
+def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | None, side: str = "") -> None:
     if value is not None:
-        ctx.meta.setdefault(_GIVEN, {})[str(option.name).removeprefix("registry_")] = unquoted(value)
+        name = str(option.name).removeprefix(f"{side}_").removeprefix("registry_")
+        ctx.meta.setdefault(_GIVEN + side, {})[name] = unquoted(value)
 
 
-def _read_given_options() -> dict[str, str]:
-    given: dict[str, str] = click.get_current_context().meta.get(_GIVEN, {})
+def _read_given_options(side: str = "") -> dict[str, str]:
+    given: dict[str, str] = click.get_current_context().meta.get(_GIVEN + side, {})
     return given
 
 
@@ -74,6 +96,11 @@ def named_registry(urls: str) -> SchemaRegistry:
     return _client(urls, _security(urls))
 
 
+def side_registry(side: str, urls: str) -> SchemaRegistry:
+    """Like `named_registry`, for one of two clusters."""
+    return _client(unquoted(urls), _security(urls, side))
+
+
 def _client(urls: str, arguments: dict[str, Any]) -> SchemaRegistry:
     from walrusmq.client.registry.registry import SchemaRegistry
 
@@ -83,27 +110,29 @@ def _client(urls: str, arguments: dict[str, Any]) -> SchemaRegistry:
         raise click.UsageError(str(error)) from None
 
 
-def _security(urls: str) -> dict[str, Any]:
+def _security(urls: str, side: str = "") -> dict[str, Any]:
     """Convert the registry's login and TLS options into arguments for `SchemaRegistry`."""
     from walrusmq.cli.connecting.credentials import login_of, secret_in, tls_context_of
 
-    given = _read_given_options()
+    given = _read_given_options(side)
+    flag = f"--{side}-registry" if side else "--registry"
     found: dict[str, Any] = {}
     if files := {f"ssl.{name[4:]}.location": path for name, path in given.items() if name.startswith("tls_")}:
         if "http://" in urls.lower():
             raise click.UsageError("the options for the registry's TLS need a URL that begins with https://")
         found["ssl_context"] = tls_context_of(files)
     if "token_file" in given:
-        found["token"] = secret_in(given["token_file"], "--registry-token-file")
+        found["token"] = secret_in(given["token_file"], f"{flag}-token-file")
     if "password_file" in given:
-        found["password"] = secret_in(given["password_file"], "--registry-password-file")
+        found["password"] = secret_in(given["password_file"], f"{flag}-password-file")
     if "user" in given:
         found["username"] = given["user"]
         if "password" not in found:
+            variable = None if side else PASSWORD_VARIABLE  # it may be meant for the other registry
             try:
-                found["password"] = login_of({"sasl.username": given["user"]}, None, None, PASSWORD_VARIABLE).password
+                found["password"] = login_of({"sasl.username": given["user"]}, None, None, variable).password
             except Failed as error:
-                raise Failed(error.message.replace("--password-file", "--registry-password-file")) from None
+                raise Failed(error.message.replace("--password-file", f"{flag}-password-file")) from None
     return found
 
 
@@ -113,7 +142,7 @@ async def announces_registry(bootstrap: Servers) -> bool:
     return bool(urls)
 
 
-async def own_registry(bootstrap: Servers) -> SchemaRegistry | None:
+async def own_registry(bootstrap: Servers, side: str = "") -> SchemaRegistry | None:
     """Find the cluster's own registry, and connect with the brokers' credentials and TLS.
 
     Returns None if there is no registry, or if the user may not read the nodes' configs. Raises RegistryError if the
@@ -122,7 +151,7 @@ async def own_registry(bootstrap: Servers) -> SchemaRegistry | None:
     from walrusmq.client.registry.registry import RegistryUnavailable
 
     cluster_id, urls = await _find_announced_urls(bootstrap)
-    given = _security(",".join(urls)) if urls else {}
+    given = _security(",".join(urls), side) if urls else {}
     for url in urls:
         try:
             return await _connect_to_own_registry(url, cluster_id, bootstrap, given)

@@ -1,15 +1,19 @@
-"""``walrusmq copy``: transfers topics and groups' offsets from one cluster to another.
+"""``walrusmq copy``: transfers topics, groups and schemas from one cluster to another.
 
-- `command` has the options, and `passes` the order of the work.
-- `sides` sends the requests to the source and to the target.
-- `topics` creates the target's topics, with their settings.
-- `partitions` copies the records of a partition, and finds out how far an earlier run got.
-- `kept_offsets` does that for ``--keep-offsets``, after the checks in `requirements`. `starts` moves first offsets.
+- `command` has the options, `run` puts a run together, and `job` is what its parts share.
+- `transfer` has the order of the work. `following` repeats it, and `check` only reports.
+- `sides` sends the requests to the source and to the target. With `merged`, all topics share them.
+- `selection` chooses the topics. `topic_copy` copies one, `topics` creates it, and `settings` configures it.
+- `modes` decides how records get their offsets. `partitions` appends them, and finds out how far an earlier run got.
+  `kept_offsets` places them instead, and `starts` moves first offsets.
 - `keys` finds keys whose tombstones the source has removed before they could be copied.
-- `waypoints` say which source offset each copied record had. `journal` keeps them in a topic of the target.
-- `groups` translates committed offsets.
-- `schemas` copies a schema registry, with its ids.
-- `progress` tells the user.
+- `waypoints` say which source offset each copied record had. `journal` keeps them in a topic of the target, with the
+  `topic_states`.
+- `mirrors` keeps other producers away until the promotion, which `without_source` does after a disaster.
+  `late_records` reach the source after that, and `way_back` recognizes a copy in the other direction.
+- `groups` copies committed offsets, after their `translation`. `access` copies ACLs and quotas.
+- `registries` decides when `schemas` copies a schema registry, with its ids.
+- `inspection` names a topic's differences, with `writers` and `verification`. `progress` tells the user.
 
 The copy uses no transactions. Most consumers also read aborted records, so they would see duplicates after an
 interruption.

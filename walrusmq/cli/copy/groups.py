@@ -1,173 +1,366 @@
-"""Translates each group's committed offsets for ``walrusmq copy``, so that it resumes at the same records."""
+"""Translates each group's committed offsets for ``walrusmq copy``, so that it resumes at the same records.
+
+A group has *moved* once it has members or commits of its own on the target, and is then left alone. To tell those
+commits from the copy's, an offset without a text gets `MARK` as its text. Where that can't be relied on, a commit is
+the group's own if it is ahead of the source, or if it has changed since this run looked.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
-from walrusmq.cli.copy.journal import Journal
-from walrusmq.cli.copy.partitions import PartitionCopy
-from walrusmq.cli.copy.progress import CopyProgress
+from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy.journal import TakenOver
+from walrusmq.cli.copy.selection import may_miss_groups
 from walrusmq.cli.copy.sides import Side, SideFailed, for_each
+from walrusmq.cli.copy.topic_copy import TopicCopy
+from walrusmq.cli.copy.translation import Translated, translate
+from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin import listings
 from walrusmq.client.admin.admin import HAS_MEMBERS
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets.committed import Commit
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
-Offsets = dict[TopicPartition, int]
+MARK = "walrusmq copy"
+SHARE = "share"
+STREAMS = "streams"
+IDLE_STATES = ("Empty", "Dead")
+IS_USED = HAS_MEMBERS | {ErrorCode.NON_EMPTY_GROUP}
+
+Commits = dict[TopicPartition, Commit]
+Topics = Mapping[str, TopicCopy]
+
+
+class SourceGroup(NamedTuple):
+    """A group on the source, as far as it concerns the copied topics."""
+
+    kind: str
+    is_active: bool
+    commits: Commits
+    """For a share group, the start offsets."""
+    problem: str = ""
+
+
+@dataclass(slots=True)
+class GroupReport:
+    """Its fields are the keys of ``--check --json``."""
+
+    group: str
+    has_moved: bool = False
+    lag: int = 0
+    """By how many offsets the group is further on the source than on the target."""
+    readers: list[str] = field(default_factory=list)
+    """Its members on the source."""
+    differences: list[str] = field(default_factory=list)
 
 
 class Groups:
-    """Copies the offsets of the groups that read the copied topics. ``names`` selects the groups; None means all.
+    """Copies the offsets of the groups that read the copied topics. ``names`` selects the groups; None means all."""
 
-    A group that has read further on the target is never moved back.
-    """
-
-    def __init__(
-        self, names: Collection[str] | None, source: Side, target: Side, journal: Journal, progress: CopyProgress
-    ) -> None:
-        self.copied: dict[str, Offsets] = {}
-        """The offsets that groups have on the target because of this copy."""
-        self.left_out: dict[str, str] = {}
-        """The groups whose offsets on the target aren't those of the source, and why."""
+    def __init__(self, job: Job, names: Collection[str] | None) -> None:
+        self.reports: dict[str, GroupReport] = {}
+        """The result of the last `write` or `inspect`."""
+        self._job = job
         self._names = names
-        self._source = source
-        self._target = target
-        self._journal = journal
-        self._progress = progress
-        self._settled: dict[str, Offsets] = {}
-        """For each group, the source offsets that have already been handled."""
+        self._known: dict[str, Commits] = {}
+        """What each group had on the target when it was last known not to have moved."""
+        self._settled: dict[str, tuple[SourceGroup, bool]] = {}
+        """What each group's report was made from: the source's group, and whether it had members on the target."""
+        self._refusals: dict[str, str] = {}
+        """Why a group's last commit has failed."""
+        self._configured: set[str] = set()
         self._gap = ""
-        """What the listings have lacked since the last check began."""
+        """What the source's last listing has lacked."""
 
-    async def _list(self) -> dict[str, Any]:
-        """The source's groups. If some are missing, the others and the records are still copied."""
-        listing = await self._source.call(listings.list_available(self._source, listings.GROUPS))
-        self._gap = listing.gap or self._gap
-        if not listing.is_checked:
-            self._progress.notify(
+    @property
+    def copied(self) -> list[str]:
+        """The groups that have their offsets on the target because of this copy."""
+        return sorted(name for name, report in self.reports.items() if not (report.has_moved or report.differences))
+
+    async def _list(self, side: Side) -> listings.Listing:
+        return await side.call(listings.list_available(side, listings.GROUPS))
+
+    async def read(self, topics: Topics, *, is_final: bool = False) -> dict[str, SourceGroup]:
+        """The source's groups in these topics. If some are missing from its listing, the others are still copied."""
+        if self._names is not None and not self._names:
+            return {}
+
+        listing = await self._list(self._job.source)
+        self._gap = listing.gap
+        if not listing.is_checked and self._names is None:
+            self._job.progress.notify(
                 "groups without a coordinator on the source would go unnoticed: that check needs the right to describe "
                 f"{listings.GROUPS.topic}"
             )
-        return listing.entries
 
-    async def read(self, partitions: Collection[TopicPartition]) -> dict[str, Offsets]:
-        """The groups' offsets in these partitions of the source."""
-        names = self._names
+        kinds = listings.group_protocols(listing.entries)
+        active = _active(listing.entries)
         found = {}
-        self.left_out.clear()  # retry the groups that were left out before
-
-        async def read_share_group(name: str) -> None:
-            try:
-                if any(
-                    where in partitions for where in await self._source.call(self._source.share_group_offsets(name))
-                ):
-                    self._progress.notify(f"share group {name} isn't copied: it starts anew on the target")
-            except SideFailed as failure:
-                if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                    self._progress.notify(f"share group {name} isn't copied, and can't be read: {failure.message}")
-
-        if names is None:
-            protocols = listings.group_protocols(await self._list())
-            names = [name for name, protocol in protocols.items() if protocol != "share"]
-            await for_each(protocols.keys() - names, read_share_group)
 
         async def read_one(name: str) -> None:
-            try:
-                offsets = await self._source.call(self._source.group_offsets(name))
-            except SideFailed as failure:
-                if failure.code not in (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.GROUP_ID_NOT_FOUND):
-                    raise
-                if failure.code == ErrorCode.GROUP_AUTHORIZATION_FAILED or self._names is not None:
-                    self._leave_out(name, failure.message)
-                return
-            if wanted := {where: offset for where, offset in offsets.items() if where in partitions}:
-                found[name] = wanted
+            group = await self._read_one(name, kinds.get(name, ""), name in active, topics, is_final)
+            if group.commits or group.problem or (is_final and group.is_active):
+                found[name] = group
             elif self._names is not None:
-                self._leave_out(name, "it has no offsets in these topics on the source")
+                found[name] = group._replace(problem="it has no offsets in these topics on the source")
 
-        await for_each(names, read_one)
+        await for_each(kinds if self._names is None else self._names, read_one)
         return found
 
-    async def name_active(self, partitions: Collection[TopicPartition], copied: Mapping[str, Offsets]) -> None:
-        """Report groups as out of date if they still have members on the source, or if their offsets have changed.
-
-        ``copied`` has the source offsets that the last pass read.
-        """
-
-        async def check_group(name: str) -> None:
-            try:
-                members = (await self._source.call(self._source.describe_group(name))).members
-            except SideFailed as failure:
-                if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                    raise
-                return
-            assigned = [where for member in members for where in member.partitions]
-            # during a rebalance, members have no partitions
-            if any(where in partitions for where in assigned) or (members and not assigned and name in self.copied):
-                self._leave_out(name, "it still has members on the source. Stop them, and run this again")
-
-        self._gap = ""
-        active = self._names
-        if active is None:
-            states = listings.group_states(await self._list())
-            active = [name for name, state in states.items() if state not in ("Empty", "Dead")]
-        await for_each(set(active) - self.left_out.keys(), check_group)
-
-        known = dict(self.left_out)  # Read the offsets last, since a member may have committed and left just now.
-        for name, offsets in (await self.read(partitions)).items():
-            if offsets != copied.get(name) and name not in known:
-                self._leave_out(name, "it has just committed on the source. Run this again")
-        self.left_out |= known
-
-        if self._gap:
-            self._progress.fail(f"on the source, {self._gap}. Start its nodes, and run this again")
-
-    def check_again(self) -> None:
-        """Make the next `write` recheck every group, since groups may have been used or deleted on the target."""
-        self._settled.clear()
-
-    async def write(self, groups: Mapping[str, Offsets], copies: Mapping[TopicPartition, PartitionCopy]) -> None:
-        """Translate and commit offsets that were read before the records were copied."""
-        changed = {name: offsets for name, offsets in groups.items() if offsets != self._settled.get(name)}
-        found = await self._journal.translate(
-            {(copies[where].key, offset) for offsets in changed.values() for where, offset in offsets.items()}
-        )
-
-        def translated(copy: PartitionCopy, offset: int) -> int:
-            return min(found[copy.key, offset], copy.target_end)
-
-        async def write_one(name: str) -> None:
-            offsets = changed[name]
-            problem = await self._commit(name, {where: translated(copies[where], at) for where, at in offsets.items()})
-            if problem is None and (ahead := [where for where, at in offsets.items() if at > copies[where].position]):
-                problem = f"it is past the committed records of {ahead[0]} on the source, so it may read some again"
-            if problem is None:
-                self._settled[name] = offsets
-            else:
-                self._settled.pop(name, None)
-                self._leave_out(name, problem)
-
-        await for_each(changed, write_one)
-
-    async def _commit(self, name: str, offsets: Offsets) -> str | None:
-        """Commit offsets on the target, or return the reason why not. A group that is ahead there isn't rewound."""
+    async def _read_one(self, name: str, kind: str, is_active: bool, topics: Topics, is_final: bool) -> SourceGroup:
         try:
-            present = await self._target.call(self._target.group_offsets(name))
-            own = self.copied.get(name, {})
-            for where, offset in offsets.items():
-                if present.get(where, -1) > offset and present[where] != own.get(where):
-                    return f"it is further ahead in {where} on the target. To move it back, delete it there"
-            if changes := {where: offset for where, offset in offsets.items() if present.get(where) != offset}:
-                await self._journal.hold_lease()
-                await self._target.call(self._target.reset_group(name, changes))
+            commits, pending = await _commits(self._job.source, name, kind, is_stable=is_final)
         except SideFailed as failure:
             if failure.error.is_retriable:
                 raise
-            return "it has active members on the target" if failure.code in HAS_MEMBERS else failure.message
-        self.copied[name] = offsets
-        return None
+            return SourceGroup(kind, is_active, {}, failure.message)
 
-    def _leave_out(self, name: str, why: str) -> None:
-        self.left_out[name] = why
-        self._progress.notify(f"group {name} isn't up to date: {why}")
+        def is_wanted(where: TopicPartition, commit: Commit) -> bool:
+            topic = topics.get(where.topic)
+            return topic is not None and not (commit.metadata == MARK and topic.earlier)  # it came from the target
+
+        wanted = {where: commit for where, commit in commits.items() if is_wanted(where, commit)}
+        is_open = any(where.topic in topics for where in pending)
+        return SourceGroup(kind, is_active, wanted, "an open transaction is about to commit for it" if is_open else "")
+
+    def check_again(self) -> None:
+        """Make the next `write` look at every group, since groups may have been used or deleted on the target."""
+        self._settled.clear()
+
+    async def write(self, groups: Mapping[str, SourceGroup], topics: Topics, *, only_checks: bool = False) -> None:
+        """Translate and commit offsets that were read before the records were copied."""
+        used = _active((await self._list(self._job.target)).entries) if groups else set()
+        changed = {name: group for name, group in groups.items() if (group, name in used) != self._settled.get(name)}
+        translated = await _translate(self._job, changed.values(), topics)
+        self.reports = {name: report for name, report in self.reports.items() if name in groups}
+
+        async def write_one(name: str) -> None:
+            group = changed[name]
+            report = GroupReport(name, has_moved=name in used)
+            wanted: Commits = {}
+            for where, (offset, text) in group.commits.items():
+                found, problem = translated[where, offset]
+                report.differences = report.differences or ([problem] if problem else [])
+                if found is not None:
+                    wanted[where] = Commit(found, "" if group.kind == SHARE else text or MARK)
+
+            report.differences += [group.problem] if group.problem else []
+            try:
+                await self._settle(group, wanted, report, topics, only_checks)
+            except SideFailed as failure:
+                if failure.error.is_retriable:
+                    raise
+                report.differences.append(failure.message)
+                self._refusals[name] = failure.message
+            except TakenOver as failure:
+                report.differences.append(failure.message)
+
+            self.reports[name] = report
+            self._settled.pop(name, None)
+            if not report.differences:
+                self._settled[name] = group, name in used
+
+        await for_each(changed, write_one)
+
+    async def _settle(
+        self, group: SourceGroup, wanted: Commits, report: GroupReport, topics: Topics, only_checks: bool
+    ) -> None:
+        name = report.group
+        if not wanted:
+            return
+
+        present, _ = await _commits(self._job.target, name, group.kind, is_stable=False)
+        known = self._known.get(name, {})
+        report.has_moved |= any(
+            _is_own(present[where], commit, known.get(where), group.kind != SHARE and _is_marking(topics, where))
+            for where, commit in wanted.items()
+            if where in present
+        )
+
+        changes = {where: commit for where, commit in wanted.items() if _is_due(present.get(where), commit, report)}
+        if changes and not only_checks and await self._commit(name, group.kind, changes, topics):
+            present |= changes
+            self._refusals.pop(name, None)
+        elif changes and not only_checks:
+            report.has_moved = True
+
+        if not report.has_moved:
+            self._known[name] = {where: present[where] for where in wanted if where in present}
+        self._judge(report, wanted, present, known)
+
+    def _judge(self, report: GroupReport, wanted: Commits, present: Commits, known: Commits) -> None:
+        name = report.group
+        lags = [commit.offset - present[where].offset for where, commit in wanted.items() if where in present]
+        report.lag = sum(lag for lag in lags if lag > 0)
+
+        missing = sorted(wanted.keys() - present.keys())
+        if name in self._refusals and (missing or any(lags)):
+            report.differences.append(self._refusals[name])
+        elif missing:
+            advice = ". Stop its members there for a moment" if report.has_moved else " yet"
+            report.differences.append(f"it has no offset for {missing[0]} on the target{advice}")
+        elif not report.has_moved and any(lags):
+            report.differences.append("its latest offsets aren't on the target yet")
+        elif report.has_moved and any(
+            commit.offset > known[where].offset for where, commit in wanted.items() if where in known
+        ):
+            self._job.progress.notify(
+                f"group {name} has committed on the source after it had moved, so both sides have read some records"
+            )
+        elif report.has_moved and report.lag:
+            self._job.progress.notify(
+                f"group {name} has its own offsets on the target, behind those on the source. To replace them, delete "
+                "the group there"
+            )
+
+    async def _commit(self, name: str, kind: str, changes: Commits, topics: Topics) -> bool:
+        """Returns False if the group has members on the target."""
+        job = self._job
+        for topic in {where.topic for where in changes}:
+            await topics[topic].hold_lease()
+
+        try:
+            if kind == SHARE:
+                await self._configure(name)
+                offsets = {where: commit.offset for where, commit in changes.items()}
+                await job.target.call(job.target.reset_share_group(name, offsets))
+            else:
+                await job.target.commit(name, changes)
+        except SideFailed as failure:
+            if failure.code not in IS_USED:
+                raise
+            return False
+        return True
+
+    async def _configure(self, name: str) -> None:
+        """Give a share group the settings that it has on the source, unless it has its own."""
+        source, target = self._job.source, self._job.target
+        if name in self._configured:
+            return
+
+        theirs = await source.call(source.describe_group_configs(name))
+        ours = await target.call(target.describe_group_configs(name))
+        stated = {key: config.value for key, config in theirs.items() if not config.is_default}
+        if wanted := {key: value for key, value in stated.items() if key not in ours or ours[key].is_default}:
+            await target.call(target.alter_group_configs(name, wanted))
+        self._configured.add(name)
+
+    async def inspect(self, topics: Topics) -> None:
+        """Compare all groups without writing, and add to their reports who still reads on the source."""
+        job = self._job
+        groups = await self.read(topics, is_final=True)
+        self.check_again()
+        await self.write(groups, topics, only_checks=True)
+        await for_each(groups, lambda name: self._inspect_one(name, groups[name], topics))
+
+        if self._names is None and self._gap:
+            job.progress.fail(f"on the source, {self._gap}. Start its nodes, and run this again")
+        if self._names is None and await may_miss_groups(job.source):
+            job.progress.fail(
+                "the source's ACLs may hide groups from this user: give it the right Describe on the cluster, or "
+                "choose with --group or --no-groups"
+            )
+
+    async def _inspect_one(self, name: str, group: SourceGroup, topics: Topics) -> None:
+        report = self.reports[name]
+        if group.is_active:
+            report.readers = await _find_readers(self._job.source, name, group, topics)
+
+        if report.readers and report.has_moved:
+            report.differences.insert(0, "it runs on both sides. Stop its members on the source")
+        elif report.readers:
+            report.differences = ["it still has members on the source. Stop them, and run this again"]
+        elif not (group.commits or report.differences) and self._names is None:
+            del self.reports[name]
+        elif group.kind == SHARE and not report.has_moved:
+            report.differences += await _find_finished_jobs(self._job.source, name, topics)
+
+        if group.kind == STREAMS and group.commits and not self._job.why_not_placed:
+            self._job.progress.notify(
+                f"group {name} needs group.protocol=classic on the target, which has no streams groups"
+            )
+
+
+def _active(entries: dict[str, Any]) -> set[str]:
+    return {name for name, state in listings.group_states(entries).items() if state not in IDLE_STATES}
+
+
+async def _commits(side: Side, name: str, kind: str, *, is_stable: bool) -> tuple[Commits, list[TopicPartition]]:
+    try:
+        if kind != SHARE:
+            return await side.commits(name, is_stable=is_stable)
+        positions = await side.call(side.share_group_offsets(name))
+    except SideFailed as failure:
+        if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        return {}, []
+
+    starts = {where: position.start_offset for where, position in positions.items()}
+    return {where: Commit(start, "") for where, start in starts.items() if start is not None}, []
+
+
+async def _translate(
+    job: Job, groups: Collection[SourceGroup], topics: Topics
+) -> dict[tuple[TopicPartition, int], Translated]:
+    places: dict[str, set[tuple[int, int]]] = {}
+    for group in groups:
+        for where, commit in group.commits.items():
+            places.setdefault(where.topic, set()).add((where.partition, commit.offset))
+
+    found: dict[tuple[TopicPartition, int], Translated] = {}
+    for name, some in places.items():
+        try:
+            translated = await translate(job, topics[name], some)
+        except Failed as failure:
+            translated = dict.fromkeys(some, Translated(None, failure.message))
+        found |= {(TopicPartition(name, number), offset): each for (number, offset), each in translated.items()}
+    return found
+
+
+def _is_marking(topics: Topics, where: TopicPartition) -> bool:
+    chain = topics[where.topic].chain(where.partition)
+    return chain is not None and chain.last.marks_commits
+
+
+def _is_own(present: Commit, wanted: Commit, known: Commit | None, is_marking: bool) -> bool:
+    """Whether a commit on the target is the group's own."""
+    if present.metadata == MARK or present in (wanted, known):
+        return False
+    return known is not None or (is_marking and wanted.metadata == MARK) or present.offset > wanted.offset
+
+
+def _is_due(present: Commit | None, wanted: Commit, report: GroupReport) -> bool:
+    """A group that has moved gets only the offsets that it lacks."""
+    return present is None or (not report.has_moved and present.offset != wanted.offset)
+
+
+async def _find_readers(source: Side, name: str, group: SourceGroup, topics: Topics) -> list[str]:
+    """The members of an active group that may read these topics."""
+    try:
+        members = (await source.call(source.describe_group(name))).members
+    except SideFailed as failure:
+        if failure.error.is_retriable:
+            raise
+        return ["unknown members"] if group.commits else []  # such as those of a streams group
+
+    readers = [member for member in members if any(where.topic in topics for where in member.partitions)]
+    if group.commits and not any(member.partitions for member in members):  # during a rebalance
+        readers = [*members]
+    return sorted(f"{member.client_id} at {member.host.removeprefix('/')}" for member in readers)
+
+
+async def _find_finished_jobs(source: Side, name: str, topics: Topics) -> list[str]:
+    """Only a share group's start offsets can be set, so the jobs that it has finished beyond those would run again."""
+    found = []
+    for where, (start, backlog, _) in (await source.call(source.share_group_offsets(name))).items():
+        end = topics[where.topic].source_ends.get(where, 0) if where.topic in topics else 0
+        if start is not None and backlog is not None and (finished := end - start - backlog) > 0:
+            found.append(
+                f"up to {counted(finished, 'finished job')} of {where} would run again. Let its workers on the source "
+                f"finish the job at offset {start}"
+            )
+    return found

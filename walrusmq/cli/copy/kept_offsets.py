@@ -1,4 +1,4 @@
-"""Copies one partition for ``walrusmq copy --keep-offsets``: each record gets the offset that it has on the source.
+"""Copies one partition into WalrusMQ so that each record gets the offset that it has on the source.
 
 Each batch is *placed* (see `PLACED`): the target stores it only at the offset that it names. So a repeated or late
 batch is refused, and no record can get another offset. Empty batches cover the source's unused offsets. Those before
@@ -10,21 +10,16 @@ lies before its target offset. It also fences other runs, and remembers whether 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.cli.copy import partitions
-from walrusmq.cli.copy.journal import Journal
+from walrusmq.cli.copy import modes, partitions
+from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import KEY_OVERHEAD_BYTES, MAX_KEYS_BYTES, deleted_keys
-from walrusmq.cli.copy.partitions import START_AGAIN, PartitionCopy
-from walrusmq.cli.copy.progress import CopyProgress
-from walrusmq.cli.copy.requirements import check_gap
-from walrusmq.cli.copy.sides import Side
+from walrusmq.cli.copy.partitions import Broken, PartitionCopy
 from walrusmq.cli.copy.topics import RetentionPolicy
-from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, Fields, Unsent, encode_placed_batch, one_by_one, size_of
 from walrusmq.client.errors import ClientError
@@ -48,20 +43,11 @@ MAX_KEY_CHECKS = 5
 
 
 class PlacingCopy(PartitionCopy):
-    """Copies one partition with its offsets. All copies share the lock ``comparing``, since keys need much memory."""
+    """Copies one partition with its offsets."""
 
-    def __init__(
-        self,
-        topic: TopicPair,
-        number: int,
-        source: Side,
-        target: Side,
-        journal: Journal,
-        progress: CopyProgress,
-        comparing: asyncio.Lock,
-    ) -> None:
-        super().__init__(topic, number, source, target, journal, progress)
-        self._comparing = comparing
+    def __init__(self, job: Job, topic: TopicPair, number: int) -> None:
+        super().__init__(job, topic, number)
+        self._comparing = job.comparing
         self._deleted_keys: list[bytes] | None = None
         """The keys whose missed tombstones wait for unused offsets. None until they are looked for in this pass."""
 
@@ -74,9 +60,6 @@ class PlacingCopy(PartitionCopy):
     def is_before_start(self) -> bool:
         """Whether `reach_start` has work left."""
         return self._waypoint.target_offset < self._waypoint.source_offset
-
-    def compare_offsets(self) -> None:
-        """Do nothing: offsets never differ."""
 
     async def _add_waypoint(self, offsets: list[int], **changes: Any) -> None:
         """Store a waypoint at the target's end. With any ``offsets``, it says that a run is writing."""
@@ -180,7 +163,8 @@ class PlacingCopy(PartitionCopy):
 
     async def _skip(self, end: int) -> None:
         """Cover the offsets before ``end`` with empty batches."""
-        check_gap(self.where, self.target_end, end)
+        if end - self.target_end > modes.MAX_GAP:
+            raise Broken(modes.jump_in_words(self.where, self.target_end, end))
 
         backoff = self._target.backoff()
         while self.target_end < end:
@@ -203,9 +187,9 @@ class PlacingCopy(PartitionCopy):
         self._bytes_since_waypoint += len(batch)
 
         await self._target.connect(self.where)
-        await self._journal.hold_lease()
+        await self._journal.hold_lease(self._topic.topic_key)
         if (offset := await self._target.produce(self.where, batch)) != span.start:
-            raise Failed(f"the target has put offset {span.start} of {self.where} at {offset}: {START_AGAIN}")
+            raise Broken(f"the target has put offset {span.start} of {self.where} at {offset}")
         self._reached = end
 
     def _needs_waypoint(self) -> bool:
@@ -254,9 +238,9 @@ class PlacingCopy(PartitionCopy):
             if keys:
                 break
 
-        raise Failed(
+        raise Broken(
             f"{self.where} on the target has {counted(count, 'key')} whose tombstones the source has removed, and no "
-            f"offset is free for new ones: raise the source's delete.retention.ms, and {START_AGAIN}"
+            "offset is free for new ones, since the source's delete.retention.ms is too short"
         )
 
     async def finish(self) -> None:
@@ -264,8 +248,15 @@ class PlacingCopy(PartitionCopy):
         if self._waypoint.room or self.target_end > self._waypoint.target_offset:
             await self._add_waypoint([])
 
+    def trust(self, end: int) -> bool:
+        """See `PartitionCopy.trust`."""
+        if end < self.target_end:
+            return False
+        self._reached = end
+        return True
+
     async def check_target(self) -> None:
-        """Find out how far the target has got. Raises Failed if it has foreign records, or has lost some."""
+        """Find out how far the target has got. Raises InUse, or Broken if it has lost records."""
         start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
         end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
 
@@ -279,13 +270,13 @@ class PlacingCopy(PartitionCopy):
             if header.base_sequence == PLACED:
                 own_end = header.last_offset + 1
             elif header.has_records:
+                self._reached = own_end
                 raise self._foreign(header.base_offset)
 
         # A run checks the target before it goes on after other batches. So only those after its last are in doubt.
         if own_end < end and await self._needs_offsets(own_end, end):
-            raise Failed(
-                f"{self.where} on the target has used up offsets {own_end} to {end - 1}, and lacks their records: "
-                f"{START_AGAIN}"
+            raise Broken(
+                f"{self.where} on the target has used up offsets {own_end} to {end - 1}, and lacks their records"
             )
         self._reached = end
 

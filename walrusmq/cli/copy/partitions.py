@@ -11,13 +11,14 @@ under its own waypoint, and while it holds the journal's lease.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.cli.copy.journal import Journal
+from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.keys import deleted_keys
-from walrusmq.cli.copy.progress import CopyProgress
-from walrusmq.cli.copy.sides import Side, SideFailed
+from walrusmq.cli.copy.modes import RENUMBER
+from walrusmq.cli.copy.sides import SideFailed
 from walrusmq.cli.copy.waypoints import Key, Waypoint
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.offset_queries import find_gaps
@@ -53,29 +54,37 @@ IN_THE_WAY = {
 
 The source may hold old records that break its topic's current settings, which the target has copied.
 """
-START_AGAIN = "delete the topic on the target to copy it again"
 SPOILT = "spoilt"
 """Stored as `Waypoint.origin` when a target partition has wrong records, and must be deleted and copied again."""
 
 
-def spoilt_in_words(where: TopicPartition) -> str:
-    """Why a partition is `SPOILT`."""
-    return f"{where} on the target has a late batch of an earlier run in place of other records: {START_AGAIN}"
+class Broken(Failed):
+    """A topic's copy can't be continued. The message has no advice, which depends on what only the target has."""
+
+
+class InUse(Failed):
+    """Other producers have written to a partition of the target."""
+
+
+def spoilt(where: TopicPartition) -> Broken:
+    """The error for a partition that is `SPOILT`."""
+    return Broken(f"{where} on the target has a late batch of an earlier run in place of other records")
 
 
 class PartitionCopy:
     """Copies one partition. No batch is sent before the journal has a waypoint that plans its records."""
 
-    def __init__(
-        self, topic: TopicPair, number: int, source: Side, target: Side, journal: Journal, progress: CopyProgress
-    ) -> None:
+    def __init__(self, job: Job, topic: TopicPair, number: int, skipped: Collection[int] = ()) -> None:
+        """The batches of the producers in ``skipped`` aren't copied."""
         self.where = TopicPartition(topic.name, number)
         self.key: Key = topic.key(number)
         self._topic = topic
-        self._source = source
-        self._target = target
-        self._journal = journal
-        self._progress = progress
+        self._source = job.source
+        self._target = job.target
+        self._journal = job.journal
+        self._progress = job.progress
+        self._options = job.options
+        self._skipped = skipped
         self._reached = 0
         self._read_to = 0
         self._bytes_since_waypoint = 0
@@ -137,6 +146,7 @@ class PartitionCopy:
     async def _skip_to(self, source_start: int) -> None:
         """Skip records that the source has deleted. The gap is stored in a waypoint, so later runs report it too."""
         first = self.position
+        await self._renumber()
         self._has_missed_offsets = True
         self._progress.fail(self.hole_in_words(first, source_start))
         while self._waypoint.source_offset < source_start:
@@ -146,7 +156,7 @@ class PartitionCopy:
         """A message that names the missing offsets, and says what to do."""
         return (
             f"the source has deleted offsets {first} to {end - 1} of {self.where} before they could be copied: raise "
-            f"its retention, and {START_AGAIN}"
+            "its retention. --allow-differences accepts the loss"
         )
 
     async def copy_to(self, end: int) -> None:
@@ -162,12 +172,12 @@ class PartitionCopy:
                     raise
                 await self._skip_to(start)
 
-            self.compare_offsets()
-
-    def compare_offsets(self) -> None:
-        """Warn if the next record won't get its offset on the source."""
-        if self.position != self.target_end:
-            self._progress.notify_renumbered(self.where.topic)
+    async def _renumber(self) -> None:
+        """Call this before the next record gets another offset. Raises Failed if it mustn't."""
+        while self._waypoint.is_exact:
+            if not self._options.renumbers:
+                raise Failed(f"the records of {self.where} would get other offsets from {self.position} on. {RENUMBER}")
+            await self._add_waypoint([], source_offset=self.position, is_exact=False)
 
     async def _copy(self, start: int, end: int) -> None:
         offsets: list[int] = []
@@ -180,7 +190,7 @@ class PartitionCopy:
             lacks_records = batch is not None and header.record_count <= header.last_offset - header.base_offset
             self._has_missed_offsets |= header.base_offset > expected or lacks_records or not header.has_records
             expected = header.last_offset + 1
-            if batch is None:
+            if batch is None or header.producer_id in self._skipped:
                 continue
 
             for _, _, offset, timestamp, key, value, headers in self._source.records_in(self.where, batch):
@@ -203,6 +213,8 @@ class PartitionCopy:
 
         await self._write(offsets, records, codec)
         self._has_missed_offsets |= expected < end
+        if end != self.target_end:
+            await self._renumber()
         self._read_to = end
 
     async def check_keys(self, *, is_compacted: bool) -> None:
@@ -242,7 +254,7 @@ class PartitionCopy:
         must_compare = self._may_get_late_batch and bool(offsets)
         first = self.target_end
         if offsets and offsets[-1] != first + len(offsets) - 1:
-            self._progress.notify_renumbered(self.where.topic)
+            await self._renumber()
 
         await self._write_rest(offsets, records, codec)
         if must_compare:
@@ -266,7 +278,7 @@ class PartitionCopy:
                 at = (record.offset - first) * FIELDS
                 if start <= record.offset < end and records[at + 1 : at + 3] != [record.key, record.value]:
                     await self._add_waypoint([], origin=SPOILT)
-                    raise Failed(spoilt_in_words(self.where))
+                    raise spoilt(self.where)
 
     async def _write_rest(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         backoff = self._target.backoff()
@@ -330,7 +342,7 @@ class PartitionCopy:
         self._bytes_since_waypoint += len(batch)
 
         await self._target.connect(self.where)
-        await self._journal.hold_lease()
+        await self._journal.hold_lease(self._topic.topic_key)
         if await self._target.produce(self.where, batch) != self.target_end:
             return False
 
@@ -344,8 +356,15 @@ class PartitionCopy:
         if self._waypoint.room or self._read_to > self._waypoint.source_offset:
             await self._add_waypoint([], source_offset=self.position)
 
+    def trust(self, end: int) -> bool:
+        """Take all offsets before the target's ``end`` for this copy's. Returns False if that can't be."""
+        if not self.target_end <= end <= self._waypoint.target_offset + self._waypoint.room:
+            return False
+        self._reached = end
+        return True
+
     async def check_target(self) -> None:
-        """Find out how many records have arrived. Raises Failed if the target has foreign records, or has lost some."""
+        """Find out how many records have arrived. Raises InUse, or Broken if the target has lost some."""
         start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
         end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
 
@@ -382,21 +401,22 @@ class PartitionCopy:
         gaps = (await self._target.call(find_gaps(self._target, [self.where.topic]))).get(self.where)
         gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
         if gap_start is None or gap_start - self._waypoint.target_offset > self._waypoint.room:
-            raise Failed(f"{self.where} on the target has had records that this copy didn't write: {START_AGAIN}")
+            raise self._foreign(self.target_end)
         if gap_start < self.target_end or index not in (None, gap_start - self._waypoint.target_offset):
             raise self._lost()
+        if self._options.only_checks:
+            raise Failed(f"the offsets of {self.where} have jumped on the target, and the copy hasn't run since")
+
         self._reached = gap_start
+        await self._renumber()
         while self._waypoint.target_offset != offset:
             planned = self._waypoint.source_offsets(
                 self._written, min(MAX_BATCH_RECORDS, self._waypoint.room - self._written)
             )
             await self._add_waypoint(planned, target_offset=offset)
 
-    def _foreign(self, offset: int) -> Failed:
-        return Failed(
-            f"{self.where} on the target has records that this copy didn't write, from offset {offset} on: stop its "
-            f"producers, and {START_AGAIN}"
-        )
+    def _foreign(self, offset: int) -> InUse:
+        return InUse(f"{self.where} on the target has records that this copy didn't write, from offset {offset} on")
 
-    def _lost(self) -> Failed:
-        return Failed(f"{self.where} on the target has lost records that were copied: {START_AGAIN}")
+    def _lost(self) -> Broken:
+        return Broken(f"{self.where} on the target has lost records that were copied")

@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
-import click
-
-from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import for_each
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, quoted
 from walrusmq.runtime.text.plurals import counted
-from walrusmq.runtime.text.saved_text import unquoted
 
 SCHEMAS_TOPIC = "_schemas"
+GLOBAL_CONFIG = "/config"
 MAX_ROUNDS = 3
 """The most rounds of importing.
 
@@ -25,7 +24,7 @@ schema be imported.
 """
 MAX_SUBJECTS = 1_000_000
 _CONTENT = ("schema", "schemaType", "references", "metadata", "ruleSet")
-_WAY_OUT = "copy into an empty registry"
+_WAY_OUT = "use an empty registry, or add --no-schemas if your clients keep theirs"
 
 
 class Place(NamedTuple):
@@ -59,12 +58,9 @@ Listing = dict[Place, Entry]
 class RegistrySide:
     """The source's or the target's registry. Errors say which of them it was."""
 
-    def __init__(self, name: str, option: str, urls: str) -> None:
+    def __init__(self, name: str, client: SchemaRegistry) -> None:
         self._name = name
-        try:
-            self._client = SchemaRegistry(unquoted(urls))
-        except ValueError as error:
-            raise click.UsageError(f"{option}: {error}") from None
+        self._client = client
 
     async def ask(self, method: str, path: str, body: object = None, *, unless: tuple[int, ...] = ()) -> Any:
         """The answer, or None if its status is among ``unless``."""
@@ -91,8 +87,8 @@ class RegistrySide:
         self._check(all(isinstance(item, kind) for item in page), path)
         return set(page)
 
-    async def listing(self) -> Listing:
-        """Every version in every context, the soft-deleted ones included."""
+    async def subjects(self) -> set[str]:
+        """The subjects of every context, the soft-deleted ones included."""
         subjects: set[str] = set()
         for prefix in ("", "&subjectPrefix=:*:"):  # only registries with contexts support the second form
             found: set[str] = set()
@@ -102,6 +98,10 @@ class RegistrySide:
                 if len(found) > MAX_SUBJECTS:
                     raise Failed(f"the {self._name}'s registry has more than {MAX_SUBJECTS:,} subjects")
             subjects |= found
+        return subjects
+
+    async def listing(self) -> Listing:
+        """Every version of every subject."""
         listing: Listing = {}
 
         async def read(subject: str) -> None:
@@ -116,7 +116,7 @@ class RegistrySide:
                 content = {"schemaType": "AVRO"} | {key: answer[key] for key in _CONTENT if answer.get(key)}
                 listing[Place(subject, version)] = Entry(answer["id"], answer.get("guid"), content, version not in live)
 
-        await for_each(subjects, read)
+        await for_each(await self.subjects(), read)
         return listing
 
 
@@ -138,24 +138,16 @@ def _is_a_version(answer: dict[str, Any]) -> bool:
 class SchemaCopy:
     """Imports the source's schemas into the target. It keeps no state, so it can be repeated after an interruption.
 
-    It changes nothing if an id or a version of the source means something else on the target.
+    A subject *clashes* if one of its ids or versions means something else on the target.
     """
 
-    def __init__(self, source: RegistrySide, target: RegistrySide, progress: CopyProgress) -> None:
+    def __init__(self, source: RegistrySide, target: RegistrySide) -> None:
+        self.clashes: dict[str, str] = {}
+        """The subjects that were left out, and why."""
         self._source = source
         self._target = target
-        self._progress = progress
         self._imported: set[Place] = set()
-
-    @classmethod
-    def between(cls, source: str | None, target: str | None, progress: CopyProgress) -> Self | None:
-        """The copy that the options ask for, if any."""
-        if source is None and target is None:
-            return None
-        if source is None or target is None:
-            raise click.UsageError("--from-registry and --to-registry need each other")
-        sides = RegistrySide("source", "--from-registry", source), RegistrySide("target", "--to-registry", target)
-        return cls(*sides, progress)
+        self._next_id = 1
 
     @property
     def copied(self) -> int:
@@ -166,11 +158,29 @@ class SchemaCopy:
         """What this run has copied."""
         return f"copied {counted(self.copied, 'schema version')}"
 
-    async def run(self) -> None:
-        """Bring the target up to date, read it back, and name each difference."""
+    async def has_news(self) -> bool:
+        """Whether the source has given out its next id since the last look."""
+        unknown = (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN)
+        return await self._source.ask("GET", f"/schemas/ids/{self._next_id}", unless=unknown) is not None
+
+    async def look_at_source(self) -> Listing:
+        """The source's versions."""
         theirs = await self._source.listing()
+        self._next_id = 1 + max((entry.id for place, entry in theirs.items() if not place.context), default=0)
+        return theirs
+
+    async def compare_ids(self) -> tuple[Listing, Listing]:
+        """The source's versions without the subjects that clash, and the target's."""
+        theirs = await self.look_at_source()
         ours = await self._target.listing()
-        await self._refuse_clashes(theirs, ours)
+        self.clashes = await self._find_clashes(theirs, ours)
+        return {place: entry for place, entry in theirs.items() if place.subject not in self.clashes}, ours
+
+    async def run(self, topics: Collection[str], *, despite_clashes: bool = False) -> None:
+        """Bring the target up to date."""
+        theirs, ours = await self.compare_ids()
+        if self.clashes and not despite_clashes:
+            return
 
         order = _in_order(theirs)
         subjects = {place.subject for place in theirs}
@@ -188,28 +198,50 @@ class SchemaCopy:
             await self._import(missing, theirs)
             ours = await self._target.listing()
 
-        for place in _find_missing_versions(order, theirs, ours):
-            self._progress.fail(f"the target's registry hasn't kept {place}")
-        for place in (place for place in order if place in ours):
-            if ours[place].id != theirs[place].id:
-                self._progress.fail(f"{place} has id {ours[place].id} on the target, not {theirs[place].id}")
-            elif ours[place].is_deleted != theirs[place].is_deleted:
-                side = "target" if ours[place].is_deleted else "source"
-                self._progress.fail(f"{place} is deleted only on the {side}")
+        is_shared = any(place.subject not in subjects for place in ours)
+        for path, config in (await self._find_other_configs(subjects, topics)).items():
+            if path != GLOBAL_CONFIG or not is_shared:
+                level = config.pop("compatibilityLevel", None)
+                await self._target.ask("PUT", path, {**config, "compatibility": level} if level else config)
 
-        await for_each(subjects, lambda subject: self._copy_config(f"/config/{quoted(subject)}"))
-        await self._copy_config("/config", is_shared=any(place.subject not in subjects for place in ours))
+    async def compare(self, topics: Collection[str]) -> list[str]:
+        """Name each difference, without writing."""
+        theirs, ours = await self.compare_ids()
+        order = _in_order(theirs)
+        if self.clashes:
+            return list(dict.fromkeys(self.clashes.values()))
 
-    async def _refuse_clashes(self, theirs: Listing, ours: Listing) -> None:
+        found = [f"the target's registry lacks {place}" for place in _find_missing_versions(order, theirs, ours)]
+
+        for place in order:
+            if place in ours and ours[place].is_deleted != theirs[place].is_deleted:
+                found.append(f"{place} is deleted only on the {'target' if ours[place].is_deleted else 'source'}")
+
+        for path, config in (await self._find_other_configs({place.subject for place in theirs}, topics)).items():
+            found.append(f"the target's registry has other settings at {path} than the source's {json.dumps(config)}")
+        return found
+
+    async def _find_clashes(self, theirs: Listing, ours: Listing) -> dict[str, str]:
         holders = {(place.context, entry.id): place for place, entry in ours.items()}
-        for place, entry in sorted(theirs.items()):
-            if place in ours and ours[place].id != entry.id:
-                raise Failed(f"{place} has id {entry.id} on the source, but {ours[place].id} on the target: {_WAY_OUT}")
+        clashes: dict[str, str] = {}
+
+        for place in _in_order(theirs):
+            entry = theirs[place]
             holder = holders.get((place.context, entry.id))
-            if holder and not await self._are_alike(holder.subject, entry.content, ours[holder].content):
-                raise Failed(
+            if place in ours and ours[place].id != entry.id:
+                clash = f"{place} has id {entry.id} on the source, but {ours[place].id} on the target: {_WAY_OUT}"
+            elif holder and not await self._are_alike(holder.subject, entry.content, ours[holder].content):
+                clash = (
                     f"id {entry.id} is {place} on the source, but another schema, {holder}, on the target: {_WAY_OUT}"
                 )
+            else:
+                clash = next(
+                    (clashes[each.subject] for each in _references(place, entry) if each.subject in clashes), ""
+                )
+
+            if clash:
+                clashes.setdefault(place.subject, clash)
+        return clashes
 
     async def _are_alike(self, subject: str, theirs: dict[str, Any], ours: dict[str, Any]) -> bool:
         """Whether two schemas are equivalent. Registries format schemas differently, so this asks the target."""
@@ -244,18 +276,19 @@ class SchemaCopy:
         if (await self._target.get(path, dict, may_lack=True)).get("mode") == "IMPORT":
             await self._target.ask("DELETE", path, unless=(HTTPStatus.NOT_FOUND,))
 
-    async def _copy_config(self, path: str, *, is_shared: bool = False) -> None:
-        theirs = await self._source.get(path, dict, may_lack=True)
-        ours = await self._target.get(path, dict, may_lack=True) if theirs else {}
-        if all((value or None) == (ours.get(key) or None) for key, value in theirs.items()):
-            return
-        if is_shared:
-            self._progress.notify(
-                "the registries' global settings differ. The target's stay, since it has other subjects"
-            )
-            return
-        level = theirs.pop("compatibilityLevel", None)
-        await self._target.ask("PUT", path, {**theirs, "compatibility": level} if level else theirs)
+    async def _find_other_configs(self, subjects: set[str], topics: Collection[str]) -> dict[str, dict[str, Any]]:
+        """The source's settings that the target lacks, by path. An alias has no versions, so no listing has it."""
+        usual = {f"{topic}-{part}" for topic in topics for part in ("key", "value")} - self.clashes.keys()
+        found = {}
+
+        async def compare(path: str) -> None:
+            theirs = await self._source.get(path, dict, may_lack=True)
+            ours = await self._target.get(path, dict, may_lack=True) if theirs else {}
+            if any((value or None) != (ours.get(key) or None) for key, value in theirs.items()):
+                found[path] = theirs
+
+        await for_each([GLOBAL_CONFIG, *(f"/config/{quoted(subject)}" for subject in subjects | usual)], compare)
+        return dict(sorted(found.items()))
 
 
 def _find_missing_versions(order: list[Place], theirs: Listing, ours: Listing) -> list[Place]:
@@ -268,6 +301,14 @@ def _find_missing_versions(order: list[Place], theirs: Listing, ours: Listing) -
     return [at for at in order if at not in ours and not (theirs[at].is_deleted and (at.subject, theirs[at].id) in ids)]
 
 
+def _references(place: Place, entry: Entry) -> Iterator[Place]:
+    for reference in entry.content.get("references", ()):
+        subject = (
+            reference["subject"] if reference["subject"].startswith(":.") else place.context + reference["subject"]
+        )
+        yield Place(subject.removeprefix(":.:"), reference["version"])
+
+
 def _in_order(listing: Listing) -> list[Place]:
     """Sort versions so that each follows its subject's earlier versions, and the versions that it references."""
     sorter: TopologicalSorter[Place] = TopologicalSorter()
@@ -275,11 +316,7 @@ def _in_order(listing: Listing) -> list[Place]:
     for place, entry in sorted(listing.items()):
         sorter.add(place, *([latest[place.subject]] if place.subject in latest else []))
         latest[place.subject] = place
-        for reference in entry.content.get("references", ()):
-            subject = (
-                reference["subject"] if reference["subject"].startswith(":.") else place.context + reference["subject"]
-            )
-            sorter.add(place, Place(subject.removeprefix(":.:"), reference["version"]))
+        sorter.add(place, *_references(place, entry))
     try:
         return [place for place in sorter.static_order() if place in listing]
     except CycleError as error:

@@ -5,16 +5,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS, options_to_reach_named
+from walrusmq.cli.copy.merged import Merged
 from walrusmq.cli.output.explanations import explained
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.admin import Admin
+from walrusmq.client.admin.descriptions import Config, TopicDescription, described_topic
+from walrusmq.client.configs import TOPIC, configs_of
 from walrusmq.client.consumer.fetch_session import LAST_VERSION_WITH_NAMES
 from walrusmq.client.consumer.fetcher import FETCH
-from walrusmq.client.consumer.isolation import Aborts
+from walrusmq.client.consumer.isolation import READ_COMMITTED, READ_UNCOMMITTED, Aborts
 from walrusmq.client.consumer.positions import PARTITION_BYTES, whole_batches
 from walrusmq.client.decoding import decode_records
 from walrusmq.client.encoding import MAX_UNPACKED_BYTES
@@ -22,17 +26,22 @@ from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, 
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.servers import Servers
-from walrusmq.client.offsets.lookups import find_offsets
+from walrusmq.client.offsets.committed import Commit, fetch_some_committed, send_commit
+from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_offsets, find_some_offsets
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
+from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from walrusmq.protocol.mirrors import COPY_CLIENT_ID
 from walrusmq.protocol.records.header import BatchHeader, parse_header
 from walrusmq.protocol.records.record_bytes import unpack
 from walrusmq.runtime.text.shell_commands import aim
+from walrusmq.runtime.timing.time_slicer import batches as in_parts
 
 MAX_AT_ONCE = 8
 """How many partitions, topics or groups are handled at a time. A partition holds a response and a batch in memory."""
@@ -40,6 +49,7 @@ TIMEOUT_MS = 30_000
 """How long a request is retried. That outlasts a failover."""
 FETCH_WAIT_MS = 500
 """The wait of a fetch. The records exist already, but may have to come from another node or an object store."""
+CONFIGS_AT_ONCE = 200
 
 _FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
 
@@ -54,6 +64,7 @@ class SideFailed(Failed):
         message = with_flags_of(side.option, explained(error))
         message = aim(message, options_to_reach_named(side.option))
         super().__init__(f"the {side.name}: {message}")
+        self.side = side
         self.error = error
         self.code = error.code if isinstance(error, BrokerError) else None
 
@@ -71,10 +82,26 @@ class Side(Admin):
     """
 
     def __init__(self, name: str, option: str, servers: Servers) -> None:
-        super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id="walrusmq-copy")
+        super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id=COPY_CLIENT_ID)
         self.name = name
         self.option = option
         self.servers = servers
+        self.cluster_id: str | None = None
+        self._offsets = {
+            (at, isolation): Merged(partial(self._try_offsets, at, isolation))
+            for at in (EARLIEST, LATEST)
+            for isolation in (READ_COMMITTED, READ_UNCOMMITTED)
+        }
+        self._configs = Merged(self._try_configs)
+
+    async def open(self) -> None:
+        """Connect."""
+        await self.call(self.start())
+        self.cluster_id = (await self.call(self.describe_cluster())).cluster_id
+
+    def origin(self, topic: TopicDescription) -> str:
+        """How another cluster's journal names one of this cluster's topics."""
+        return f"{self.cluster_id}/{topic.topic_id.hex()}"
 
     @contextlib.contextmanager
     def blamed(self) -> Iterator[None]:
@@ -94,8 +121,78 @@ class Side(Admin):
         return RequestBackoff(self._cluster.request_timeout_s)
 
     async def offsets(self, partitions: Iterable[TopicPartition], at: int, isolation: int) -> dict[TopicPartition, int]:
-        """Where partitions begin or end."""
-        return await self.call(find_offsets(self._cluster, dict.fromkeys(partitions, at), isolation))
+        """Where partitions begin or end. Only the first attempt is shared, so that no topic waits for another."""
+        wanted = dict.fromkeys(partitions, at)
+        if wanted and (merged := self._offsets.get((at, isolation))):
+            found = await merged.get(wanted)
+            if found.keys() >= wanted.keys():
+                return {where: found[where] for where in wanted}
+        return await self.call(find_offsets(self._cluster, wanted, isolation))
+
+    async def _try_offsets(self, at: int, isolation: int, wanted: list[TopicPartition]) -> dict[TopicPartition, int]:
+        try:
+            return (await find_some_offsets(self._cluster, dict.fromkeys(wanted, at), isolation))[0]
+        except ClientError:  # each caller asks again, and gets its own error
+            return {}
+
+    async def configs(self, topic: str) -> dict[str, Config]:
+        """A topic's settings. As in `offsets`, the first attempt is shared."""
+        found = (await self._configs.get([topic])).get(topic)
+        if found is None:
+            return await self.retried(f"asking for the settings of {topic}", lambda: self.describe_configs(topic))
+        return found
+
+    async def _try_configs(self, topics: list[str]) -> dict[str, dict[str, Config]]:
+        found: dict[str, dict[str, Config]] = {}
+        for some in in_parts(sorted(set(topics)), CONFIGS_AT_ONCE):
+            resources = [DescribeConfigsResource(resource_type=TOPIC, resource_name=name) for name in some]
+            try:
+                results = (await self._cluster.ask(DescribeConfigsRequest(resources=resources))).results
+            except ClientError:  # each caller asks again, and gets its own error
+                break
+            found |= {result.resource_name: configs_of(result) for result in results if not result.error_code}
+        return found
+
+    async def topics(self, *names: str, hidden_is_missing: bool = False) -> dict[str, TopicDescription]:
+        """Those of these topics that exist, or all that the user may see."""
+        missing = [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, *[ErrorCode.TOPIC_AUTHORIZATION_FAILED] * hidden_is_missing]
+        wanted = set(names)
+        found = {}
+
+        for name, topic in (await self.call(self._find_topics(names))).items():
+            if topic.error_code not in missing and (name in wanted or not names):
+                with self.blamed():
+                    check(topic.error_code, f"topic {name}")
+                found[name] = described_topic(topic)
+        return found
+
+    async def commits(
+        self, group: str, *, is_stable: bool
+    ) -> tuple[dict[TopicPartition, Commit], list[TopicPartition]]:
+        """A group's offsets. With ``is_stable``, those that an open transaction is about to change come separately."""
+        what = f"the offsets of group {group}"
+
+        async def attempt() -> tuple[dict[TopicPartition, Commit], list[TopicPartition]]:
+            found, pending = await fetch_some_committed(self._cluster, group, None, require_stable=is_stable)
+            for error in pending.values():
+                if error.code != ErrorCode.UNSTABLE_OFFSET_COMMIT:
+                    raise error
+            return found, list(pending)
+
+        return await self.retried(what, attempt)
+
+    async def commit(self, group: str, commits: Mapping[TopicPartition, Commit]) -> None:
+        """Set the offsets of a group without members, with their texts."""
+        by_text: dict[str, list[tuple[TopicPartition, bytes, int]]] = {}
+        for where, (offset, text) in commits.items():
+            by_text.setdefault(text, []).append((where, NO_TOPIC_ID, offset))
+
+        for text, some in by_text.items():
+            request = OffsetCommitRequest(group_id=group, is_reset=True)
+            with self.blamed():
+                codes = await send_commit(self._cluster, request, some, None, text)
+                for (where, _, _), code in zip(some, codes, strict=True):
+                    check(code, f"committing for group {group} in {where}")
 
     async def new_producer_id(self) -> int:
         """An id for idempotent batches."""
@@ -182,7 +279,7 @@ class Side(Admin):
         )
         what = f"reading {where} at offset {offset}"
 
-        async def attempt() -> tuple[list[memoryview], Aborts]:
+        async def attempt() -> tuple[list[memoryview], Aborts] | None:
             async with self._leader(where) as leader:
                 latest = (await self._cluster.connection(leader)).version(FETCH)
                 version = min(latest, LAST_VERSION_WITH_NAMES) if topic_id == NO_TOPIC_ID else latest
@@ -193,9 +290,14 @@ class Side(Admin):
                     batches = list(whole_batches(memoryview(data.records or b""), where, offset))
                     if batches and parse_header(batches[-1]).last_offset >= offset:
                         return batches, Aborts(data.aborted_transactions or ())
+                if response.throttle_time_ms > 0:  # a quota only makes the copy slower
+                    await asyncio.sleep(min(response.throttle_time_ms, TIMEOUT_MS) / 1000)
+                    return None
                 raise BrokerError(ErrorCode.REQUEST_TIMED_OUT, what, "the broker sends no records")
 
-        return await self.retried(what, attempt)
+        while (found := await self.retried(what, attempt)) is None:
+            continue
+        return found
 
     def records_in(self, where: TopicPartition, batch: memoryview) -> Iterator[Record]:
         """Decode a batch, a part at a time."""
@@ -210,13 +312,14 @@ async def for_each(
     items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]], at_once: int = MAX_AT_ONCE
 ) -> None:
     """Work on several items at a time. The first error stops all."""
-    left = iter(items)
+    listed = list(items)
+    left = iter(listed)
 
     async def worker() -> None:
         for item in left:
             await work(item)
 
-    workers = [asyncio.create_task(worker()) for _ in range(at_once)]
+    workers = [asyncio.create_task(worker()) for _ in listed[:at_once]]
     try:
         await asyncio.gather(*workers)
     finally:

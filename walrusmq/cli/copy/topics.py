@@ -1,4 +1,4 @@
-"""Creates a topic on the target, with the source's partitions and settings."""
+"""Creates a topic on the target with the source's partitions, and reads a topic's retention."""
 
 from __future__ import annotations
 
@@ -6,36 +6,11 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from walrusmq.cli.copy.progress import CopyProgress
-from walrusmq.cli.copy.sides import Side, SideFailed
-from walrusmq.cli.copy.waypoints import Key
+from walrusmq.cli.copy.sides import Side
+from walrusmq.cli.copy.waypoints import Key, TopicKey
 from walrusmq.cli.parsing.commands import Failed
 from walrusmq.client.admin.descriptions import Config, TopicDescription
-from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
-
-INHERITED = frozenset(
-    {
-        "cleanup.policy",
-        "delete.retention.ms",
-        "max.message.bytes",
-        "message.timestamp.after.max.ms",
-        "min.compaction.lag.ms",
-        "retention.bytes",
-        "retention.ms",
-    }
-)
-"""These configs decide which records are kept, so they are copied even if the topic only inherits them."""
-NO_LIMIT = str(2**63 - 1)
-FOR_OLD_RECORDS = {
-    "message.timestamp.type": "CreateTime",
-    "message.timestamp.before.max.ms": NO_LIMIT,
-    "message.timestamp.difference.max.ms": NO_LIMIT,
-}
-"""With other values, the target would replace the records' timestamps, or refuse them."""
-ABOUT_NODES = frozenset(
-    {"min.insync.replicas", "follower.replication.throttled.replicas", "leader.replication.throttled.replicas"}
-)
-REFUSALS = frozenset({ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST, ErrorCode.POLICY_VIOLATION})
 
 
 class TopicPair(NamedTuple):
@@ -44,6 +19,11 @@ class TopicPair(NamedTuple):
     name: str
     source_id: bytes
     target_id: bytes
+
+    @property
+    def topic_key(self) -> TopicKey:
+        """How the journal names it."""
+        return self.name, self.target_id.hex()
 
     def key(self, partition: int) -> Key:
         """How the journal names one of its partitions."""
@@ -60,7 +40,11 @@ class RetentionPolicy(NamedTuple):
     @classmethod
     async def of(cls, side: Side, name: str) -> RetentionPolicy:
         """Read a topic's retention policy from a cluster."""
-        configs = await side.retried(f"asking for the settings of {name}", lambda: side.describe_configs(name))
+        return cls.in_configs(await side.configs(name))
+
+    @classmethod
+    def in_configs(cls, configs: Mapping[str, Config]) -> RetentionPolicy:
+        """The policy that a topic's settings give."""
         values = {setting: config.value for setting, config in configs.items()}
         policy = values.get("cleanup.policy") or ""
 
@@ -92,7 +76,7 @@ def check_partitions(source: TopicDescription, target: TopicDescription) -> None
     if len(target.partitions) > len(source.partitions):
         raise Failed(
             f"{source.name} has {counted(len(source.partitions), 'partition')} on the source, but "
-            f"{len(target.partitions)} on the target: delete it there, and the copy creates it"
+            f"{len(target.partitions)} on the target, so keys would go to other partitions there"
         )
 
 
@@ -119,61 +103,3 @@ async def create_or_grow_topic(
                 f"{name} has {counted(target_replicas, 'replica')} on the target, and {source_replicas} on the source"
             )
     return made
-
-
-async def copy_settings(source: Side, target: Side, name: str, progress: CopyProgress) -> None:
-    """Copy a topic's configs to the target, except for configs that the target topic already overrides."""
-    source_configs = await source.call(source.describe_configs(name))
-    target_configs = await target.retried(f"asking for the settings of {name}", lambda: target.describe_configs(name))
-
-    wanted = {}
-    for setting, value in (_to_copy(source_configs, target_configs) | _for_old_records(target_configs)).items():
-        if setting in ABOUT_NODES:
-            progress.notify(f"{name}: {setting}={value} isn't copied, since it is about the source's nodes")
-        elif setting not in target_configs or target_configs[setting].is_default:
-            wanted[setting] = value
-        elif target_configs[setting].value != value:
-            progress.notify(
-                f"{name} keeps its own {setting}={target_configs[setting].value} on the target, instead of {value}"
-            )
-
-    # If the target refuses the configs together, set them one by one.
-    if wanted and await _try_alter_configs(target, name, wanted):
-        for setting, value in wanted.items():
-            if reason := await _try_alter_configs(target, name, {setting: value}):
-                progress.notify(f"{name}: the target refuses {setting}={value}: {reason}")
-
-    for setting in FOR_OLD_RECORDS.keys() & source_configs.keys() & target_configs.keys():
-        if (value := source_configs[setting].value or "") != FOR_OLD_RECORDS[setting]:
-            progress.notify(
-                f"{name}: set {setting}={value} after the switch. Until then, records keep their timestamps"
-            )
-
-
-def _to_copy(source_configs: Mapping[str, Config], target_configs: Mapping[str, Config]) -> dict[str, str]:
-    return {
-        name: config.value
-        for name, config in source_configs.items()
-        if config.value is not None and name not in FOR_OLD_RECORDS
-        if not config.is_default
-        or (name in INHERITED and name in target_configs and target_configs[name].value != config.value)
-    }
-
-
-def _for_old_records(target_configs: Mapping[str, Config]) -> dict[str, str]:
-    return {
-        name: value
-        for name, value in FOR_OLD_RECORDS.items()
-        if name in target_configs and target_configs[name].value != value
-    }
-
-
-async def _try_alter_configs(target: Side, name: str, settings: Mapping[str, str]) -> str | None:
-    """Change settings. Returns why the target refuses them, if it does."""
-    try:
-        await target.call(target.alter_configs(name, settings))
-    except SideFailed as failure:
-        if failure.code not in REFUSALS:
-            raise
-        return str(getattr(failure.error, "message", None) or failure.error)
-    return None

@@ -15,6 +15,8 @@ MAX_RECORDS = 100_000
 KEPT_OFFSETS = "/kept-offsets"
 """Ends the `Waypoint.origin` of a copy that keeps offsets. Older versions then refuse that topic, but no other."""
 
+TopicKey = tuple[str, str]
+"""A topic of the target: its name and id."""
 Key = tuple[str, str, int]
 """A partition of the target: its topic's name and id, and its number."""
 
@@ -54,6 +56,17 @@ class Waypoint:
     """
     hole: tuple[int, ...] = ()
     """The latest range that the source deleted before it was copied: (source start, source end, target offset)."""
+    turn: int = 0
+    """How often the topic's records have changed their direction. A waypoint of a new turn begins a new chain."""
+    is_exact: bool = False
+    """Whether the copy stops at a record that would get another offset."""
+    marks_commits: bool = False
+    """Whether each offset that was copied to this partition without a text of its own has the copy's mark."""
+
+    @property
+    def source(self) -> str:
+        """The `origin` without the mode."""
+        return self.origin.removesuffix(KEPT_OFFSETS)
 
     @property
     def keeps_offsets(self) -> bool:
@@ -84,10 +97,11 @@ class Waypoint:
             waypoint.target_offset,
             waypoint.producer_id,
             waypoint.sequence,
+            waypoint.turn,
         )
         has_numbers = all(type(number) is int and number >= 0 for number in (*numbers, waypoint.room, *steps, *hole))
         has_lengths = len(hole) in (0, 3) and len(steps) % 2 == 1
-        has_names = type(name) is str and type(topic_id) is str
+        has_names = type(name) is str and type(topic_id) is str and type(waypoint.origin) is str
         if not (is_known and has_numbers and has_lengths and has_names):
             raise ValueError("not a waypoint")
         return waypoint
@@ -113,6 +127,10 @@ class Waypoint:
     def source_after(self, written: int) -> int:
         """The source offset at which to continue after ``written`` records of this waypoint."""
         return self.source_offsets(written - 1, 1)[0] + 1 if written and not self.is_repair else self.source_offset
+
+    def source_at(self, target_offset: int) -> int:
+        """The source offset at which a reader continues that has got to this offset of the target."""
+        return self.source_after(min(max(target_offset - self.target_offset, 0), self.room))
 
     def sequence_after(self, written: int) -> int:
         """The sequence number that follows that many records."""

@@ -1,0 +1,49 @@
+"""Makes a topic of the target a mirror, says when it was last fed, and opens it again. See ``protocol/mirrors``."""
+
+from __future__ import annotations
+
+from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy.settings import try_to_alter
+from walrusmq.cli.copy.waypoints import TopicKey
+from walrusmq.protocol import mirrors
+from walrusmq.protocol.mirrors import Mirror
+from walrusmq.runtime.timing import clocks
+
+MAX_SOURCE_CHARACTERS = 200
+UNPROTECTED = (
+    "the target can't keep other producers away from the copied topics, which needs WalrusMQ 0.14 at its own feature "
+    "level. So start a topic's producers there only after --promote"
+)
+
+
+async def mirror_of(job: Job, name: str) -> Mirror | None:
+    """What the target says about one of its topics."""
+    return Mirror.of({key: config.value for key, config in (await job.target.configs(name)).items()})
+
+
+async def close(job: Job, topic: TopicKey) -> bool:
+    """Make a topic a mirror. Returns False if the target can't."""
+    name = topic[0]
+    mirror = Mirror(str(job.source.servers)[:MAX_SOURCE_CHARACTERS], clocks.wall_ms(), 0)
+    is_known = mirrors.SOURCE in await job.target.configs(name)
+
+    async with job.changing:
+        await job.journal.hold_lease(topic)
+        if is_known and not await try_to_alter(job.target, name, mirror.as_configs()):
+            return True
+
+    job.progress.notify(UNPROTECTED)
+    return False
+
+
+async def report_feeding(job: Job, topic: TopicKey, fed_ms: int, lag: int) -> None:
+    """Tell the target how a mirror is doing."""
+    await job.journal.hold_lease(topic)
+    await job.target.call(job.target.alter_configs(topic[0], {mirrors.FED_MS: str(fed_ms), mirrors.LAG: str(lag)}))
+
+
+async def open_to_producers(job: Job, name: str) -> None:
+    """End a mirror, if the topic is one."""
+    if await mirror_of(job, name):
+        async with job.changing:
+            await job.target.call(job.target.alter_configs(name, dict.fromkeys(mirrors.CONFIGS)))

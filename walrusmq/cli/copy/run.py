@@ -1,0 +1,236 @@
+"""Puts one run of ``walrusmq copy`` together, handles its signals, and gives its result."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import NamedTuple
+
+import click
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.connecting.bootstrap import named_cluster
+from walrusmq.cli.connecting.registries import side_registry
+from walrusmq.cli.copy import registries, without_source
+from walrusmq.cli.copy.access import Access
+from walrusmq.cli.copy.check import check
+from walrusmq.cli.copy.following import Following
+from walrusmq.cli.copy.job import Job, Options
+from walrusmq.cli.copy.progress import CopyProgress
+from walrusmq.cli.copy.schemas import SCHEMAS_TOPIC, RegistrySide, SchemaCopy
+from walrusmq.cli.copy.selection import ALL, Selection
+from walrusmq.cli.copy.sides import Side, SideFailed, with_flags_of
+from walrusmq.cli.copy.transfer import Transfer, UnknownTopic
+from walrusmq.cli.parsing.commands import Failed, show_result
+from walrusmq.client.admin.admin import CLUSTER_DEFAULT
+from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.work.tasks import shielded
+
+
+class Wishes(NamedTuple):
+    """The command's options."""
+
+    topics: tuple[str, ...]
+    is_all: bool
+    exclude: tuple[str, ...]
+    follow: bool
+    check: bool
+    verify: bool
+    promote: bool
+    yes: bool
+    append_late: bool
+    renumber: bool
+    keep_offsets: bool
+    group: tuple[str, ...]
+    no_groups: bool
+    acls: bool
+    replicas: int | None
+    from_registry: str | None
+    to_registry: str | None
+    no_schemas: bool
+    allow_differences: bool
+    as_json: bool
+
+    @property
+    def only_groups(self) -> bool:
+        """Whether --check is about some groups, in whichever topics."""
+        return self.check and bool(self.group) and not (self.topics or self.is_all)
+
+    @property
+    def options(self) -> Options:
+        """Those that many parts need."""
+        return Options(
+            replicas=self.replicas or CLUSTER_DEFAULT,
+            follows=self.follow,
+            promotes=self.promote,
+            renumbers=self.renumber or self.only_groups,
+            insists_on_offsets=self.keep_offsets,
+            appends_late=self.append_late,
+            only_checks=self.check or self.verify,
+            verifies=self.verify,
+            allows_differences=self.allow_differences,
+        )
+
+
+async def run(wishes: Wishes) -> int:
+    """Returns the exit code."""
+    if (
+        wishes.from_registry
+        and wishes.to_registry
+        and not (wishes.topics or wishes.is_all or wishes.follow or wishes.group)
+    ):
+        return await _copy_only_schemas(wishes, wishes.from_registry, wishes.to_registry)
+
+    if wishes.from_registry and SCHEMAS_TOPIC in wishes.topics:
+        raise click.UsageError(f"copy either the topic {SCHEMAS_TOPIC} or --from-registry, not both")
+    if wishes.topics and wishes.is_all:
+        raise click.UsageError("--all takes no topics")
+    if not (wishes.topics or wishes.is_all or wishes.only_groups):
+        raise click.UsageError("name the topics to copy, or add --all")
+
+    job = Job(_side("source", "from", "to"), _side("target", "to", "from"), wishes.options, CopyProgress())
+    try:
+        return 0 if await _run_job(job, wishes) else FAILED
+    except asyncio.CancelledError:
+        if not job.options.only_checks:
+            job.progress.say(
+                f"interrupted after {counted(job.progress.records.total(), 'record')}. Run it again to go on"
+            )
+        raise
+    finally:
+        await job.source.close()
+        await job.target.close()
+
+
+def _side(name: str, option: str, other: str) -> Side:
+    try:
+        return Side(name, option, named_cluster(option, other))
+    except (Failed, click.UsageError) as error:
+        message = with_flags_of(option, error.message).replace("--bootstrap", f"--{option}")
+        error_class = Failed if isinstance(error, Failed) else click.UsageError
+        raise error_class(message) from None
+
+
+async def _copy_only_schemas(wishes: Wishes, source_urls: str, target_urls: str) -> int:
+    source = RegistrySide("source", side_registry("from", source_urls))
+    schemas = SchemaCopy(source, RegistrySide("target", side_registry("to", target_urls)))
+    if not wishes.options.only_checks:
+        await schemas.run(())
+
+    progress = CopyProgress()
+    for line in await schemas.compare(()):
+        progress.fail(line)
+    show_result(wishes.as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
+    return FAILED if progress.differences and not wishes.allow_differences else 0
+
+
+async def _run_job(job: Job, wishes: Wishes) -> bool:
+    selection = Selection(wishes.topics or [ALL], wishes.exclude)
+    await job.target.open()
+    try:
+        return await _transfer(job, selection, wishes)
+    except (SideFailed, UnknownTopic) as failure:
+        if not (wishes.promote and _is_source_gone(job, failure)):
+            raise
+        promoted = await without_source.promote(job, selection, failure, is_confirmed=wishes.yes)
+
+    result = {"promoted": promoted, "notes": list(job.progress.notes)}
+    show_result(wishes.as_json, result, f"promoted {', '.join(promoted)}")
+    return True
+
+
+def _is_source_gone(job: Job, failure: Failed | None) -> bool:
+    is_down = isinstance(failure, SideFailed) and failure.side is job.source and failure.error.is_retriable
+    return is_down or isinstance(failure, UnknownTopic)
+
+
+async def _transfer(job: Job, selection: Selection, wishes: Wishes) -> bool:
+    await job.source.open()
+    schemas = None if wishes.no_schemas or wishes.only_groups else await _find_schemas(job, wishes)
+    if schemas and schemas.copy:
+        selection.excluded.append(SCHEMAS_TOPIC)
+
+    groups = () if wishes.no_groups else set(wishes.group) or None
+    transfer = Transfer(job, selection, groups, schemas, Access(job, is_copied=wishes.acls))
+    if job.options.only_checks:
+        return await check(transfer, only_groups=wishes.only_groups, as_json=wishes.as_json)
+
+    await transfer.start()
+    for topic in transfer.topics.values():
+        if wishes.promote and topic.trouble and _is_source_gone(job, topic.trouble):
+            raise topic.trouble
+    if wishes.follow:
+        await _follow(transfer)
+
+    is_good = await transfer.finish()
+    if not is_good and (wishes.follow or wishes.promote):
+        job.progress.say("nothing was promoted" if not transfer.promoted else "not all topics were promoted")
+    _show_result(transfer, as_json=wishes.as_json)
+    return is_good
+
+
+async def _find_schemas(job: Job, wishes: Wishes) -> registries.Schemas:
+    source = await registries.find(job.source, wishes.from_registry)
+    target = await registries.find(job.target, wishes.to_registry)
+    if wishes.from_registry and target is None:
+        raise click.UsageError("the target names no schema registry: add --to-registry")
+    if wishes.to_registry and source is None:
+        raise click.UsageError("the source names no schema registry: add --from-registry")
+
+    is_matched = source is None and Selection(wishes.topics or [ALL], wishes.exclude).matches(SCHEMAS_TOPIC)
+    takes_topic = is_matched or SCHEMAS_TOPIC in wishes.topics
+    if target is not None and takes_topic and await job.source.topics(SCHEMAS_TOPIC, hidden_is_missing=True):
+        raise Failed(
+            f"the target's registry uses {SCHEMAS_TOPIC} itself: copy the source's with --from-registry instead"
+        )
+
+    is_asked = bool(wishes.from_registry or wishes.to_registry) or (wishes.is_all and None not in (source, target))
+    return registries.Schemas(job, source, target, is_asked=is_asked)
+
+
+async def _follow(transfer: Transfer) -> None:
+    """Follow until a stop signal. One that comes during the first pass, or a second one, stops at once."""
+    stop = asyncio.Event()
+    following = Following(transfer)
+    running = asyncio.create_task(following.run(stop))
+    try:
+        await shielded(running)
+    except asyncio.CancelledError:
+        if not following.has_passed:
+            running.cancel()
+            await asyncio.wait([running])
+            raise
+
+        transfer.job.progress.say("copying the rest. Ctrl-C again stops at once")
+        stop.set()
+        await running
+
+    await transfer.find_topics()
+    for topic in transfer.topics.values():
+        topic.trouble = None
+
+
+def _show_result(transfer: Transfer, *, as_json: bool) -> None:
+    progress = transfer.job.progress
+    reports = transfer.groups.reports
+    schemas = transfer.schemas.copy if transfer.schemas and transfer.schemas.is_needed else None
+
+    result = {
+        "records": {name: progress.records[name] for name in sorted(transfer.topics)},
+        "groups": transfer.groups.copied,
+        "groups_moved": sorted(name for name, report in reports.items() if report.has_moved),
+        "groups_left_out": {
+            name: reports[name].differences[0] for name in sorted(reports) if reports[name].differences
+        },
+        "promoted": sorted(transfer.promoted),
+        "changed_ends": [
+            {"topic": where.topic, "partition": where.partition, "source": theirs, "target": ours}
+            for where, (theirs, ours) in transfer.changed_ends.items()
+        ],
+        "differences": list(progress.differences),
+        "notes": list(progress.notes),
+        **({"schemas": schemas.copied} if schemas else {}),
+    }
+
+    if schemas and schemas.copied and not as_json:
+        progress.say(schemas.summary())
+    show_result(as_json, result, transfer.summary())

@@ -1,0 +1,275 @@
+"""Runs ``walrusmq copy`` in passes. A pass copies everything that the source had when the pass began."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from functools import partial
+
+from walrusmq.cli.copy import journal, late_records, modes, settings
+from walrusmq.cli.copy.access import Access
+from walrusmq.cli.copy.groups import Groups
+from walrusmq.cli.copy.inspection import TopicReport, inspect
+from walrusmq.cli.copy.job import Job
+from walrusmq.cli.copy.registries import Schemas
+from walrusmq.cli.copy.selection import Selection
+from walrusmq.cli.copy.sides import SideFailed, for_each
+from walrusmq.cli.copy.topic_copy import Stage, TopicCopy
+from walrusmq.cli.parsing.commands import Failed
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.runtime.text.plurals import counted, first_few
+from walrusmq.runtime.timing import clocks
+
+LAST_PASSES = 3
+"""The most times that the final pass runs. It is repeated if the source has grown, for example by a late marker."""
+QUIET_S = 2.0
+"""A topic counts as quiet once it hasn't grown for this long."""
+MAX_NAMED = 10
+
+
+class UnknownTopic(Failed):
+    """The source doesn't have a topic that the user has named."""
+
+
+class Transfer:
+    """One run of ``walrusmq copy``. All topics are handled side by side, and share their requests.
+
+    A pass reads the groups' offsets before it copies records, so that the records before those offsets get copied.
+    """
+
+    def __init__(
+        self, job: Job, selection: Selection, groups: Collection[str] | None, schemas: Schemas | None, access: Access
+    ) -> None:
+        self.job = job
+        self.topics: dict[str, TopicCopy] = {}
+        self.groups = Groups(job, groups)
+        self.schemas = schemas
+        self.access = access
+        self.reports: list[TopicReport] = []
+        self.promoted: list[str] = []
+        self._selection = selection
+
+    async def start(self) -> None:
+        """Plan all topics, without writing. Raises Failed if the user has to decide something first."""
+        job = self.job
+        job.why_not_placed = await modes.why_not_placed(job.target)
+        await job.journal.open()
+        await self.open_source_journal()
+        await self.find_topics()
+        self._check_selection()
+
+        await self.on_each(lambda topic: topic.plan())
+        if self.schemas is not None and not job.options.only_checks:
+            await self.schemas.look_for_clashes(self.topics)
+            await self.on_each(self._check_schemas)
+
+        refused = [topic for topic in self.topics.values() if topic.trouble and not topic.chains]
+        if refused and not job.options.only_checks and (not job.options.follows or len(refused) == len(self.topics)):
+            raise next(topic.trouble for topic in refused if topic.trouble)
+
+    async def open_source_journal(self) -> None:
+        """Read what the source knows of copies into it, if the user may."""
+        try:
+            await self.job.source_journal.open()
+        except SideFailed as failure:
+            if failure.error.is_retriable:
+                raise
+
+    def _check_selection(self) -> None:
+        source, target = self.job.source, self.job.target
+        if missing := [name for name in self._selection.names if name not in self.topics]:
+            raise UnknownTopic(f"the source has no topic {missing[0]}")
+
+        # Containers from one image may have the same cluster id, so compare the topic ids too.
+        ids = [(topic.theirs.topic_id, topic.ours and topic.ours.topic_id) for topic in self.topics.values()]
+        if source.cluster_id == target.cluster_id and all(theirs == ours for theirs, ours in ids):
+            raise Failed(f"the source and the target are the same cluster, {source.cluster_id}")
+
+        if not self.topics and not self.job.options.follows and not self._selection.is_all:
+            raise UnknownTopic(f"no topic of the source matches {', '.join(self._selection.patterns)}")
+
+    async def find_topics(self) -> None:
+        """Look for new, changed and deleted topics."""
+        job = self.job
+        had_journal = job.journal.exists
+        theirs = await self._selection.among(job.source)
+        ours = await job.target.topics(journal.TOPIC, *theirs, hidden_is_missing=True)
+        if had_journal and journal.TOPIC not in ours:
+            raise journal.JournalFailed(journal.LOST)
+
+        for name in self.topics.keys() - theirs.keys():
+            advice = ". --promote opens it for producers" if self.topics.pop(name).is_mirror else ""
+            job.progress.notify(f"{name} was deleted on the source, and stays on the target{advice}")
+
+        for name, topic in sorted(theirs.items()):
+            if name not in self.topics:
+                self.topics[name] = TopicCopy(job, topic, ours.get(name))
+            else:
+                self.topics[name].update(topic, ours.get(name))
+
+    async def has_other_topics(self) -> bool:
+        """A quicker look than `find_topics`."""
+        return (await self._selection.among(self.job.source)).keys() != self.topics.keys()
+
+    async def on_each(
+        self, work: Callable[[TopicCopy], Awaitable[object]], topics: Iterable[TopicCopy] | None = None
+    ) -> None:
+        """Work on all topics that have no trouble."""
+        well = [topic for topic in (self.topics.values() if topics is None else topics) if not topic.trouble]
+        await for_each(well, lambda topic: topic.attempt(partial(work, topic)), len(well))
+
+    async def catch_up(self, topic: TopicCopy, *, is_thorough: bool = True) -> None:
+        """Copy a topic's new records, after their schemas."""
+        await topic.catch_up(self._bring_schemas, is_thorough=is_thorough)
+
+    async def _bring_schemas(self, topic: TopicCopy) -> None:
+        if self.schemas is not None:
+            await self.schemas.keep_up(dict(self.topics))
+            await self._check_schemas(topic)
+
+    async def _check_schemas(self, topic: TopicCopy) -> None:
+        if self.schemas is not None and topic.stage is not Stage.REFLECTED:
+            self.schemas.check(topic.name, self.topics)
+
+    async def finish(self) -> bool:
+        """Make the last passes, report each difference, and promote if that is due. Returns whether all went well."""
+        options = self.job.options
+        opens = options.follows or options.promotes
+        await self._copy_rest()
+        await self.access.copy()
+
+        if opens:
+            await self.wait_for_quiet()
+        else:
+            await self.on_each(self._keep_for_now)
+        await self.inspect()
+
+        is_good = self.is_good
+        await self.on_each(self._promote if opens and is_good else self._let_go)
+        for topic in self.topics.values():
+            if topic.trouble:
+                self.job.progress.fail(topic.trouble.message)
+        return self.is_good
+
+    @property
+    def is_good(self) -> bool:
+        """Whether the exit code is 0. No option allows a topic's trouble."""
+        has_trouble = any(topic.trouble for topic in self.topics.values())
+        return not has_trouble and (self.job.options.allows_differences or not self.job.progress.differences)
+
+    async def _copy_rest(self) -> None:
+        self.groups.check_again()
+        if self.schemas is not None:
+            await self.schemas.keep_up(self.topics, is_thorough=True)
+
+        for number in range(LAST_PASSES):
+            if number:
+                await self.find_topics()
+            await self.on_each(lambda topic: topic.set_up())
+            groups = await self.groups.read(self.topics)
+            await self.on_each(self._copy_last)
+            await self.groups.write(groups, self.topics)
+
+            if all(topic.trouble or topic.is_complete for topic in self.topics.values()):
+                break
+
+    async def _copy_last(self, topic: TopicCopy) -> None:
+        job = self.job
+        await self.catch_up(topic)
+        if topic.stage is Stage.COPIED and (job.options.follows or (job.options.promotes and topic.is_mirror)):
+            await settings.follow(job, topic.pair.topic_key, is_new=False)
+        if topic.stage in (Stage.PROMOTED, Stage.IN_USE) and job.options.appends_late:
+            await self._append_late(topic)
+        await topic.observe()
+
+    async def _append_late(self, topic: TopicCopy) -> None:
+        job = self.job
+        await self._bring_schemas(topic)
+        if len(topic.copies) < len(topic.partitions):
+            raise Failed(f"{topic.name} has gained partitions on the source since the switch, which can't be appended")
+
+        await topic.take_over(holds=True)
+        await job.journal.update(topic.pair.topic_key, is_promoted=True)
+        topic.stage = Stage.PROMOTED
+        await late_records.append(job, topic.pair, topic.copies)
+        await topic.release()
+
+    async def wait_for_quiet(self) -> None:
+        """Wait until a topic that isn't written to can be told from one that is."""
+        watched = (topic.grown_s for topic in self.topics.values() if topic.stage in (Stage.NEW, Stage.COPIED))
+        await asyncio.sleep(max(0.0, max(watched, default=-QUIET_S) + QUIET_S - clocks.steady_s()))
+
+    async def _keep_for_now(self, topic: TopicCopy) -> None:
+        """After a copy that makes no mirror, producers may come at any time."""
+        if topic.stage is Stage.COPIED and not topic.is_mirror:
+            await topic.open()
+
+    async def inspect(self, *, only_groups: bool = False) -> None:
+        """Compare both sides, and report each difference."""
+        progress = self.job.progress
+        reports = {name: TopicReport(name) for name in self.topics}
+
+        async def inspect_topic(topic: TopicCopy) -> None:
+            if topic.stage is Stage.COPIED:
+                await topic.find_positions()
+
+        await self.on_each(inspect_topic)
+        if not only_groups:
+            await self.on_each(lambda topic: inspect(self.job, topic, reports[topic.name]))
+            self.reports = [reports[name] for name in sorted(reports)]
+        await self.groups.inspect(self.topics)
+
+        for report in self.reports:
+            if trouble := self.topics[report.topic].trouble:
+                report.state = "failed"
+                report.differences.append(trouble.message)
+            for line in report.differences:
+                progress.fail(line)
+        for name, group in sorted(self.groups.reports.items()):
+            for line in group.differences:
+                progress.fail(f"group {name} isn't up to date: {line}")
+
+        if not only_groups:
+            await self._inspect_rest()
+
+    async def _inspect_rest(self) -> None:
+        job = self.job
+        if self.schemas is not None:
+            await self.schemas.inspect(self.topics)
+        await self.access.inspect()
+        if await self._selection.may_miss_topics(job.source):
+            job.progress.fail("the source's ACLs may hide topics from this user: name the topics to copy")
+
+        changes: dict[str, list[str]] = {}
+        for where, (theirs, ours) in self.changed_ends.items():
+            changes.setdefault(where.topic, []).append(f"{where}: {theirs} is now {ours}")
+        for name, some in changes.items():
+            job.progress.notify(f"the end offsets of {name} differ on the target ({', '.join(some)})")
+
+    @property
+    def changed_ends(self) -> dict[TopicPartition, tuple[int, int]]:
+        """Where the copied records end on the source and on the target, if that differs."""
+        ends = {
+            copy.where: (topic.real(copy.where, copy.position), copy.target_end)
+            for topic in self.topics.values()
+            for copy in topic.copies
+        }
+        return {where: pair for where, pair in sorted(ends.items()) if pair[0] != pair[1]}
+
+    async def _promote(self, topic: TopicCopy) -> None:
+        if topic.stage in (Stage.COPIED, Stage.IN_USE, Stage.PROMOTED):
+            is_new = topic.stage is not Stage.PROMOTED or await topic.is_closed()
+            await topic.promote()
+            self.promoted += [topic.name] * is_new
+
+    async def _let_go(self, topic: TopicCopy) -> None:
+        if topic.stage is Stage.COPIED:
+            await topic.release()
+
+    def summary(self) -> str:
+        """What this run has copied."""
+        records = self.job.progress.records.total()
+        topics = next(iter(self.topics)) if len(self.topics) == 1 else counted(len(self.topics), "topic")
+        groups = counted(len(self.groups.copied), "group")
+        promoted = f". Promoted {first_few(sorted(self.promoted), MAX_NAMED)}" if self.promoted else ""
+        return f"copied {counted(records, 'record')} of {topics}, and the offsets of {groups}{promoted}"
