@@ -63,7 +63,7 @@ SECTIONS = {
         "topics": Entry("walrusmq.cli.topics.command", "List, create, describe, change and delete topics."),
         "groups": Entry("walrusmq.cli.groups.command", "List, describe, reset and delete consumer and share groups."),
         "schemas": Entry("walrusmq.cli.schemas.command", "List, show, register, check and delete schemas."),
-        "copy": Entry("walrusmq.cli.copy.command", "Copy topics and their groups from one cluster to another."),
+        "copy": Entry("walrusmq.cli.copy.command", "Copy topics, groups and schemas from one cluster to another."),
         "redrive": Entry("walrusmq.cli.redrive.command", "Send dead letters back to the topics that they came from."),
         "transactions": Entry("walrusmq.cli.transactions", "List, describe and abort transactions."),
     },

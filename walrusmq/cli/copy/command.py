@@ -59,7 +59,7 @@ CONTRADICTIONS = (
 @click.option("--allow-differences", is_flag=True, help="Exit with 0 even if the target differs from the source.")
 @json_option
 async def copy(**given: Any) -> int:
-    """Copy topics, their groups and their schemas from one cluster to another.
+    """Copy topics, groups and schemas from one cluster to another.
 
     Either may be any Kafka cluster. A TOPIC may have the wildcards * and ?. Records keep their partitions, offsets,
     timestamps and headers. Each group resumes at the same record. After an interruption, run the same command again:

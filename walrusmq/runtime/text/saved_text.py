@@ -7,7 +7,6 @@ Single values go through `unquoted`, and paths through `expand_path`.
 from __future__ import annotations
 
 import codecs
-import json
 import os
 from collections.abc import Iterator
 
@@ -97,7 +96,7 @@ class LineSplitter:
 
     def _open_decoder(self, start: bytes) -> None:
         if start.startswith(MARKS) or (self._is_text and not self._is_given):
-            self._encoding = json.detect_encoding(start)
+            self._encoding = _encoding_of(start)
             is_needed = not self._encoding.startswith("utf-8")
         else:
             is_needed = self._is_given
@@ -161,9 +160,15 @@ def _join_double_crs(pieces: list[bytes]) -> list[bytes]:
     return joined
 
 
+def _encoding_of(start: bytes) -> str:
+    import json  # a node that reads no file starts sooner without it
+
+    return json.detect_encoding(start)
+
+
 def decode(content: bytes) -> str:
     """The text of a whole file. Each line ends in LF. Raises UnreadableText."""
-    encoding = json.detect_encoding(content)
+    encoding = _encoding_of(content)
     try:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
