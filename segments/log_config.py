@@ -86,7 +86,7 @@ class LogConfig:
     is_stored: bool | None = None
     """Whether sealed segments are uploaded to the object store (tiered storage).
 
-    None if the topic asks for that, but this node has no object store configured.
+    None if nothing is uploaded, but stored segments stay: this node has no store, or the topic has paused its uploads.
     """
     local_retention_ms: int = -2
     local_retention_bytes: int = -2

@@ -23,6 +23,7 @@ from walrusmq.broker.restore import later_segments, new_image, staleness, used_o
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import seal_at_tails, use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
+from walrusmq.broker.settings.topic_configs import forbids_uploads
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing.clocks import is_ahead, is_dated
@@ -139,7 +140,7 @@ class Survey:
 
     def _is_stored(self, topic: TopicImage) -> bool:
         is_off = self._configs_of(topic).get("remote.storage.enable", "").lower() == "false"
-        return topic.name == OFFSETS_TOPIC or not is_off
+        return (topic.name == OFFSETS_TOPIC or not is_off) and not forbids_uploads(topic.configs)
 
     async def _has_not_run_again(self, sources: Sources) -> bool:
         """Each start of a node takes a turn. Raises StoreError."""

@@ -50,6 +50,13 @@ from walrusmq.runtime.network.address import Address
 
 logger = logging.getLogger("walrusmq.settings")
 
+#: Kafka's settings without effect that ask for replicas, with the settings that decide that here. Their defaults hold.
+REPLICA_PROMISES = {
+    "share.coordinator.state.topic.min.isr": "min.insync.replicas",
+    "share.coordinator.state.topic.replication.factor": "offsets.topic.replication.factor",
+    "transaction.state.log.min.isr": "min.insync.replicas",
+}
+
 
 @dataclasses.dataclass(slots=True, kw_only=True, init=False, eq=False, repr=False)
 class Settings(
@@ -491,11 +498,18 @@ class Settings(
 
     def _refuse_contradictions(self) -> None:
         listening.refuse_shared_addresses(self)
+        self._refuse_unkept_replicas()
         missing = missing_codec(self.compression_type)
         if missing is not None:
             raise SettingError(
                 f"compression.type is {self.compression_type} ({self.origin('compression.type')}): {missing}"
             )
+
+    def _refuse_unkept_replicas(self) -> None:
+        for name, replacement in REPLICA_PROMISES.items():
+            count = self.without_effect.get(name)
+            if count is not None and count > max(find_setting(name).default, self.value(replacement)):
+                raise SettingError(f"{name} ({self.origin(name)}) has no effect here: set {replacement}={count}")
 
 
 def load_for_tool(given: Mapping[str, object], environ: Mapping[str, str], file: str | None = None) -> Settings:

@@ -13,11 +13,12 @@ from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synony
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import TopicConfig
 from walrusmq.broker.settings.store_settings import SEAL
-from walrusmq.broker.settings.topic_defaults import PROTECTION, TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import NO_UPLOADS, PROTECTION, TOPIC_CONFIGS
 from walrusmq.broker.settings.typed_values import MAX_QUANTITY_CHARACTERS, WrongValue, plain_text, unit_of
 from walrusmq.broker.settings.value_types import (
     CODECS,
     COMPRESSION_TYPE,
+    Boolean,
     Integer,
     ValueType,
     invalid_value,
@@ -129,7 +130,8 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
 
     if is_reserved and STORED not in configs and settings.remote_storage_url and settings.remote_snapshot_interval_ms:
         values[STORED] = True  # A restore needs the committed offsets, even if other topics aren't uploaded by default.
-    is_stored = None if values[STORED] and settings.remote_storage_url is None else values[STORED]
+    can_upload = settings.remote_storage_url is not None and not forbids_uploads(configs)
+    is_stored = None if values[STORED] and not can_upload else values[STORED]
 
     segment_bytes = _segment_bytes(values["segment.bytes"], -1 if settings.seals_only_on_append else retention_bytes)
     if is_stored and not is_reserved and values["local.retention.bytes"] >= 0:
@@ -165,6 +167,11 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         local_retention_ms=values["local.retention.ms"],
         local_retention_bytes=values["local.retention.bytes"],
     )
+
+
+def forbids_uploads(configs: Mapping[str, str]) -> bool:
+    """Whether a topic has Kafka's config that keeps its new records out of the object store."""
+    return bool(Boolean().parse(configs.get(NO_UPLOADS, "false")))
 
 
 def is_protected(configs: Mapping[str, str], settings: Settings) -> bool:

@@ -35,6 +35,7 @@ EFFECTIVE_DEFAULTS = {
     "min.insync.replicas": "2 with three or more replicas, otherwise 1",
 }
 PROTECTION = "walrus.deletion.protection"
+NO_UPLOADS = "remote.log.copy.disable"
 
 
 def default_of(

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 from walrusmq.broker.settings.share_settings import TAKES_DEAD_LETTERS
 from walrusmq.broker.settings.sources import OWN_USERS, Setting, TopicConfig
+from walrusmq.broker.settings.topic_defaults import NO_UPLOADS
 from walrusmq.broker.settings.value_types import (
     MAX_INT32,
     MAX_INT64,
@@ -151,7 +152,7 @@ _ACCEPTED: dict[ValueType, str] = {
     ssl.provider* ssl.secure.random.implementation* ssl.trustmanager.algorithm*=PKIX ssl.truststore.type*=JKS
     """,
     AnyText(ConfigType.LIST): """
-    config.providers*= controller.listener.names cordoned.log.dirs*= early.start.listeners
+    config.providers*= controller.listener.names early.start.listeners
     group.coordinator.rebalance.protocols=classic,consumer,streams
     group.share.assignors=simple group.streams.assignors=sticky group.streams.rack.aware.assignment.tags=
     kafka.metrics.reporters= metric.reporters*=org.apache.kafka.common.metrics.JmxReporter process.roles
@@ -195,6 +196,7 @@ _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
         "controller.quorum.bootstrap.servers= controller.quorum.voters=",
     ),
     ("all data is in data.dir", AnyText(ConfigType.STRING), "metadata.log.dir"),
+    ("`walrusmq node drain` keeps new segments off a node", AnyText(ConfigType.LIST), "cordoned.log.dirs*="),
     ("compacted topics are always compacted", Boolean(), "log.cleaner.enable=true"),
     ("remote.storage.url turns on tiered storage", Boolean(), "remote.log.storage.system.enable=false"),
 )
@@ -209,9 +211,7 @@ _OF_TOPICS = """
 """
 #: Topic settings that have no broker equivalent, in the same format.
 _OF_TOPICS_ALONE: dict[ValueType, str] = {
-    Boolean(): """
-    remote.log.copy.disable=false remote.log.delete.on.disable=false
-    """,
+    Boolean(): "remote.log.delete.on.disable=false",
     Integer(0, MAX_INT64): "segment.jitter.ms=0",
     AnyText(ConfigType.LIST): "follower.replication.throttled.replicas= leader.replication.throttled.replicas=",
 }
@@ -255,7 +255,10 @@ TOPIC_CONFIGS_WITHOUT_EFFECT: dict[str, TopicConfig] = {
         for value_type, table in _OF_TOPICS_ALONE.items()
         for setting in _settings(value_type, table)
     },
-    # This config does affect share groups. It is listed here because it has no effect on the topic's log.
+    # These two have an effect. They are listed here because no node setting is their default.
+    NO_UPLOADS: TopicConfig(
+        NO_UPLOADS, Boolean(), None, "Whether to upload nothing more. What the object store has stays there.", "false"
+    ),
     TAKES_DEAD_LETTERS: TopicConfig(
         TAKES_DEAD_LETTERS, Boolean(), None, "Whether share groups may write dead letters to the topic.", "false"
     ),

@@ -1,4 +1,4 @@
-"""Refuses an AlterConfigs that would delete records, or lift their protection, by leaving a config out.
+"""Refuses an AlterConfigs that would delete or upload records, or lift their protection, by leaving a config out.
 
 That request replaces all configs of a resource. It is the only one that aiokafka and kafkajs have, and their users
 rarely expect that. Tools that reset a config by leaving it out can state the lower value instead.
@@ -15,8 +15,8 @@ from walrusmq.broker.partitions.partition_sizes import replica_size_of
 from walrusmq.broker.settings.config_rows import ConfigSource, node_synonyms
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings
 from walrusmq.broker.settings.scopes import keeps_as_much
-from walrusmq.broker.settings.topic_configs import COMPACT, DELETE, inherited_text
-from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_configs import COMPACT, DELETE, STORED, inherited_text, log_config
+from walrusmq.broker.settings.topic_defaults import NO_UPLOADS, TOPIC_CONFIGS
 from walrusmq.protocol.errors import InvalidConfig
 from walrusmq.segments.store import SegmentStore
 
@@ -36,15 +36,16 @@ def check_omissions(command: SetConfigs, node: Services) -> None:
     lowered = []
     if command.resource_type == ResourceType.TOPIC:
         topic = node.image.topics_by_name[command.name]
-        if (lowered := list(_lowered_in_topic(command, topic, node.settings))) and not _has_records(topic, node.store):
+        lowered = [*_lowered_in_topic(command, topic, node.settings), *_allowing_uploads(command, topic, node.settings)]
+        if lowered and not _has_records(topic, node.store):
             return
     elif command.resource_type == ResourceType.BROKER and node.image.topics:
         lowered = list(_lowered_in_node(command, node.image.node_configs.get(command.name, {}), node.settings))
 
     if lowered:
         raise InvalidConfig(
-            f"AlterConfigs replaces all configs, so this would lower {', '.join(lowered)}. State each of them, with "
-            "its present value or with the lower one, or use IncrementalAlterConfigs"
+            f"AlterConfigs replaces all configs, so this would reset {', '.join(lowered)}. State each of them, with "
+            "its present value or with the new one, or use IncrementalAlterConfigs"
         )
 
 
@@ -56,6 +57,18 @@ def _lowered_in_topic(command: SetConfigs, topic: TopicImage, settings: Settings
         if stated[name] is None and NEEDED_POLICIES.get(name, "") in policy:
             setting = TOPIC_CONFIGS[name].node_config or name
             yield from _if_lower(name, setting, topic.configs[name], inherited_text(name, settings))
+
+
+def _allowing_uploads(command: SetConfigs, topic: TopicImage, settings: Settings) -> Iterator[str]:
+    """The omissions that would send a topic's records to the object store."""
+    stated = {config.name: config.value for config in command.configs}
+    left = {name: text for name, text in {**topic.configs, **stated}.items() if text is not None}
+    if log_config(topic.configs, settings).is_stored or not log_config(left, settings).is_stored:
+        return
+
+    for name in (STORED, NO_UPLOADS):
+        if name in topic.configs.keys() - left.keys() and topic.configs[name] != inherited_text(name, settings):
+            yield f"{name} from {topic.configs[name]} to {inherited_text(name, settings)}"
 
 
 def _lowered_in_node(command: SetConfigs, present: Mapping[str, str], settings: Settings) -> Iterator[str]:

@@ -311,7 +311,7 @@ async def test_an_old_style_change_lowers_only_what_it_states(tmp_path: Path, ke
             request = whole.AlterConfigsRequest(resources=[resource], validate_only=validate_only)
             (response,) = (await wire.ask(request, 2)).responses
             assert response.error_code == ErrorCode.INVALID_CONFIG
-            assert f"would lower {name} from {value} to" in response.error_message
+            assert f"would reset {name} from {value} to" in response.error_message
         assert (await shown(wire, TOPIC, "t", name))[0] == value
 
         assert await replace(wire, TOPIC, "empty", **larger) == 0
@@ -333,3 +333,18 @@ async def test_an_old_style_change_of_the_cluster_lowers_only_what_it_states(tmp
         assert await replace(wire, NODE, "", log_retention_ms="-1") == 0
         assert await replace(wire, NODE, "", message_max_bytes="5000000") == ErrorCode.INVALID_CONFIG
         assert await replace(wire, NODE, "", log_retention_ms="1000") == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "withheld", "uploaded"),
+    [("remote_storage_enable", "false", "true"), ("remote_log_copy_disable", "true", "false")],
+)
+async def test_an_old_style_change_uploads_a_withheld_topic_only_if_it_says_so(tmp_path, name, withheld, uploaded):
+    url = f"file://{tmp_path}/bucket"
+    async with running_node(tmp_path / "data", remote_storage_url=url) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", **{name: withheld})
+        assert (await try_put_batch(wire, batch_of(b"x"))).error_code == 0
+
+        assert await replace(wire, TOPIC, "t", retention_ms="-1") == ErrorCode.INVALID_CONFIG
+        assert await replace(wire, TOPIC, "t", **{name: uploaded}) == 0
+        assert await replace(wire, TOPIC, "t") == 0

@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
+from support.nodes.embedded_clusters import put, roll
+from support.nodes.restores import QUICK, next_snapshot, restored_node, seal, url_of, values
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
@@ -45,11 +47,78 @@ def test_an_ignored_setting_is_accepted_and_validated(name: str) -> None:
         ("ssl.keystore.location", "/etc/keys", "must be left out .*use ssl.certificate.location"),
         ("authorizer.class.name", "org.example.Authorizer", "use authorizer=standard"),
         ("controller.quorum.voters", "1@a:9093", "the join setting"),
+        ("cordoned.log.dirs", "*", "walrusmq node drain"),
+        ("transaction.state.log.min.isr", "3", "set min.insync.replicas=3"),
+        ("share.coordinator.state.topic.min.isr", "3", "set min.insync.replicas=3"),
+        ("share.coordinator.state.topic.replication.factor", "5", "set offsets.topic.replication.factor=5"),
     ],
 )
 def test_a_setting_that_is_unsafe_to_ignore_is_rejected_with_the_reason(name: str, value: str, reason: str) -> None:
     with pytest.raises(SettingError, match=reason):
         Settings.load({name: value})
+
+
+def load_properties(folder: Path, *lines: str) -> Settings:
+    (path := folder / "server.properties").write_text("\n".join(["num.io.threads=8", *lines]))
+    return Settings.load(file=str(path))
+
+
+@pytest.mark.parametrize(
+    ("line", "meant_ms"),
+    [("log.retention.days=30", 2_592_000_000), ("retention.ms=-1", -1), ("retention.hours=-1", -1)],
+)
+def test_a_misnamed_retention_that_would_keep_more_is_refused(tmp_path: Path, line: str, meant_ms: int) -> None:
+    with pytest.raises(SettingError, match=rf"would be ignored, .*: set log\.retention\.ms={meant_ms}$"):
+        load_properties(tmp_path, line)
+    assert load_properties(tmp_path, line, f"log.retention.ms={meant_ms}").log_retention_ms == meant_ms
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "transaction.state.log.min.isr=1 share.coordinator.state.topic.replication.factor=1",
+        "transaction.state.log.min.isr=2 share.coordinator.state.topic.replication.factor=3 cordoned.log.dirs=",
+        "transaction.state.log.min.isr=3 min.insync.replicas=3",
+        "log.retention.days=7",
+        "retention.ms=60000",
+    ],
+)
+def test_a_setting_without_effect_is_accepted_if_what_it_asks_for_holds(tmp_path: Path, lines: str) -> None:
+    assert load_properties(tmp_path, *lines.split()).log_retention_ms == 604_800_000
+
+
+async def test_a_topic_that_forbids_uploads_gets_none_and_keeps_what_is_stored(tmp_path: Path) -> None:
+    async def set_forbidden(wire: Wire, value: str) -> None:
+        change = alter.AlterableConfig(name="remote.log.copy.disable", config_operation=0, value=value)
+        resource = alter.AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[change])
+        answer = await wire.ask(alter.IncrementalAlterConfigsRequest(resources=[resource]), 1)
+        assert answer.responses[0].error_code == 0
+
+    def is_stored(value: bytes) -> bool:
+        return any(value in path.read_bytes() for path in (tmp_path / "bucket").rglob("*") if path.is_file())
+
+    given = {**QUICK, "remote_storage_url": url_of(tmp_path), "remote_storage_upload_ms": 200}
+    async with running_node(tmp_path / "old", **given) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await put([node], "t", b"public")
+        await seal(node)
+
+        await set_forbidden(wire, "true")
+        await put([node], "t", b"withheld and sealed")
+        await roll([node], "t", node.node_id)
+        last = await put([node], "t", b"withheld and open")
+        await next_snapshot(node)
+    assert not node.has_unstored_data
+    assert not is_stored(b"withheld")
+
+    async with restored_node(tmp_path, remote_storage_url=f"file://{tmp_path}/other") as restored:
+        assert await values(restored) == [b"public"]
+        assert await put([restored], "t", b"new") > last
+
+    async with running_node(tmp_path / "old", **given) as node, await Wire.to(node) as wire:
+        await set_forbidden(wire, "false")
+        await seal(node)
+    assert is_stored(b"withheld and sealed")
 
 
 def test_a_setting_works_under_kafkas_name_too() -> None:

@@ -22,11 +22,14 @@ from walrusmq.kafka_images.settings.quorum import translate_quorum
 from walrusmq.kafka_images.settings.zookeeper import find_other_brokers
 from walrusmq.runtime.network.address import Address
 
+RETENTION_NAMES = ("log.retention.ms", "log.retention.minutes", "log.retention.hours")
+MS_PER_UNIT = {"ms": 1, "second": 1000, "minute": 60_000, "hour": 3_600_000, "day": 86_400_000}
+_MISNAMED_RETENTION = re.compile(rf"(?:logs?\.)?retention\.({'|'.join(MS_PER_UNIT)})s?")
 #: Where a setting has several names, the first that is given wins, as in Kafka.
 SYNONYMS = (
     ("node.id", "broker.id"),
     ("data.dir", "log.dirs", "log.dir"),
-    ("log.retention.ms", "log.retention.minutes", "log.retention.hours"),
+    RETENTION_NAMES,
     ("log.roll.ms", "log.roll.hours"),
     ("authorizer", "authorizer.class.name"),
 )
@@ -219,6 +222,7 @@ def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
             unknown[name] = setup.entries.pop(name)
             setup.record_outcome(entry, Outcome.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either
     refuse_misspelt_protection(setup, unknown)
+    _refuse_misnamed_retention(setup, unknown, known[RETENTION_NAMES[0]].default)
 
     if setup.text("broker.id") == "-1":  # ZooKeeper would choose one
         setup.drop("broker.id")
@@ -227,6 +231,20 @@ def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
     setup.drop("metadata.log.dir")
     if folder := setup.entries.get("mounted.conf.dir"):
         setup.record_outcome(folder, Outcome.TAKEN)
+
+
+def _refuse_misnamed_retention(setup: KafkaSetup, unknown: Mapping[str, Entry], default_ms: int) -> None:
+    """Kafka ignores names such as ``log.retention.days``, and deletes the records that they were meant to keep."""
+    if any(setup.in_force(name) for name in RETENTION_NAMES):
+        return
+
+    for name, entry in unknown.items():
+        misnamed = _MISNAMED_RETENTION.fullmatch(name)
+        if misnamed and re.fullmatch(r"-1|[0-9]{1,19}", setup.text(name)):
+            meant_ms = max(-1, int(setup.text(name)) * MS_PER_UNIT[misnamed[1]])
+            if not 0 <= meant_ms <= default_ms:
+                why = f"would be ignored, so records would be deleted after seven days: set log.retention.ms={meant_ms}"
+                raise setup.refusal(entry, why)
 
 
 def _raise_small_segments(setup: KafkaSetup) -> None:
