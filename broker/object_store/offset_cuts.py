@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Set
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.object_store.turns import random_name
@@ -28,7 +28,6 @@ from walrusmq.runtime.work.tasks import end_task, start_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
-    from walrusmq.broker.coordination.shards import PendingMarkers, Shards
     from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.backlog import Backlog, DueRecords
@@ -43,7 +42,20 @@ LONGEST_PAUSE_S = 1.0
 ANSWER_MS = 3_000
 
 Cut = dict["PartitionKey", "PartitionImage"]
-TransactionShards = Callable[[], "Shards[Any] | None"]
+
+
+class MarkerSender(Protocol):
+    """The part of a coordinator's shards that a cut waits for."""
+
+    @property
+    def is_loading(self) -> bool: ...
+
+    @property
+    def sendings(self) -> Set[object]:
+        """The markers that are under way."""
+
+
+TransactionShards = Callable[[], MarkerSender | None]
 """Returns the shards of this node's transaction coordinator, if it has started."""
 
 
@@ -74,7 +86,7 @@ class OffsetCuts:
         """Makes the pending cut ready. Large uploads may take longer than a snapshot waits."""
 
         self._request: StoreRecordsRequest | None = None
-        self._due_markers: set[PendingMarkers] = set()
+        self._due_markers: Set[object] = set()
         self._due_records: DueRecords = {}
         """The last request to this node, and what is left of its work."""
         cluster.register_handlers(lambda: {StoreRecordsRequest: self.answer})
