@@ -78,6 +78,10 @@ class MetadataMissing(DataFolderError):
     """The folder has topics, but no metadata log."""
 
 
+class IncompleteBackup(DataFolderError):
+    """The folder is a copy, and lacks records that its own metadata knows."""
+
+
 class OwnCluster(DataFolderError):
     """The node is told to join a cluster, but is already the only member of its own."""
 

@@ -204,6 +204,7 @@ class Node:
         self.image.subscribe(self._follow_access)
         verdict = await startup.open_logs(self._stop.close_metadata_log)
         self.apply_changed_settings()
+        await startup.check_backup(verdict)
         self._settings_log.follow()
         self.image.subscribe(self._follow_settings)
 

@@ -35,6 +35,7 @@ from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.resources import NodeCallbacks
+from walrusmq.segments.restarts.log_ends import LogEnds
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
 from walrusmq.segments.store import SegmentStore
 
@@ -226,7 +227,10 @@ class PartitionServices:
             self.repair().start()
 
         self._check_store_setting()
-        for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
+        store = self._store
+        notes_ends = partial(self._parts.image.supports, Feature.LOG_ENDS)
+        log_ends = LogEnds(store.resources, store.folder, store.open_logs, self._parts.slicer, notes_ends)
+        for work in (log_ends, self._monitor, self._rebalancing, self.cleaner, self._scrubber):
             work.start()
             opened.push_async_callback(work.stop)
 

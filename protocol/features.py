@@ -68,6 +68,8 @@ class Feature(Enum):
 
     OFFSET_CUTS = 11, "snapshots whose offsets wait for their records"
     """Each node uploads what it has acknowledged, when the controller asks."""
+    LOG_ENDS = 11, "the check of a backup's newest records"
+    """A node notes in ``metadata/`` how far its open logs have come."""
 
     def __init__(self, level: int, label: str) -> None:
         self.level = level

@@ -23,6 +23,7 @@ from walrusmq.segments.follower.offers import Offers
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Partition, RequestRollover
 from walrusmq.segments.leader.slow_writes import SlowWrites
+from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import folder_name, parse_folder_name
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import Producers, ProducerTotals
@@ -143,6 +144,11 @@ class SegmentStore:
 
     def __len__(self) -> int:
         return len(self._partitions)
+
+    def open_logs(self) -> Iterator[OpenLog]:
+        """The logs of the open segments that this node leads or follows."""
+        yield from (partition.log for partition in self)
+        yield from (follower.log for _, follower in self.followed)
 
     def get(self, topic_id: bytes, index: int) -> Partition | None:
         return self._partitions.get((topic_id, index))

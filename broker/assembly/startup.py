@@ -28,6 +28,7 @@ from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.kafka_images.provisioning import listed_users, prepared
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, record_use
 from walrusmq.segments.restarts.verdict import Action, Finding, FolderVerdict, judge
+from walrusmq.segments.stamps import Stamp
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -73,6 +74,7 @@ class Startup:
         self._urgent_files = Reserve(self._metadata, files).files
         self.folder = DataFolder(store.folder, self._urgent_files)
         self._outvoted = OutvotedFlag(store.folder, self._urgent_files)
+        self._has_own_metadata = True
 
     async def open_folder(self, object_store: ObjectStore | None) -> None:
         """Lock the data folder, and read the node's identity. With a new folder, join, found or restore a cluster."""
@@ -117,6 +119,7 @@ class Startup:
         run = self._run
         me = self._parts.me
         found = run.add_evidence(stamps.gather(had_lock=self.folder.had_lock))
+        self._has_own_metadata = found.metadata is Stamp.OWN
         first = judge(found)
         stamps.void_outdated_stamps(first)
         if not first.demands(Action.SKIP_OFFSETS):
@@ -154,6 +157,23 @@ class Startup:
         lost_protections.check_stored_log(self._parts)
         logins.hide_credentials(self._parts.settings, self._parts.image, self._metadata)
         return verdict
+
+    async def check_backup(self, verdict: FolderVerdict) -> None:
+        """If the records are a copy, find out whether any are missing. Raises IncompleteBackup, OSError.
+
+        An older ``topics/`` beside the node's own metadata lacks the newest records anyway. A single node names them,
+        and in a cluster the other nodes have them.
+        """
+        if self._has_own_metadata:
+            is_due = Finding.COPIED_TOPICS in verdict and self._parts.proposer.log.is_alone
+        else:
+            is_due = bool(verdict & {Finding.COPIED_TOPICS, Finding.UNMOUNTED_TOPICS, Finding.LOST_TOPICS})
+
+        if is_due:
+            from walrusmq.broker.partitions.backup_check import BackupCheck
+
+            may_go_on = self._has_own_metadata or self._parts.settings.allow_incomplete_backup
+            await BackupCheck(self._parts, self._store, self._partitions.led).run(may_go_on=may_go_on)
 
     async def register(self, addresses: dict[str, HostPort]) -> None:
         """Record this start in the metadata log. The later steps rely on the image having caught up to that entry."""

@@ -301,6 +301,9 @@ class StorageSettings:
         is_changeable=True,
         keeps=more_if_higher,
     )
+    allow_incomplete_backup: bool = ours(
+        Boolean(), False, "Start on a backup although it lacks records. The log names them, and consumers skip them."
+    )
 
 
 @section("TLS", Scope.NODE)

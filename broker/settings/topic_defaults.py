@@ -168,7 +168,8 @@ class TopicDefaults:
         "retention.ms",
         Integer(-1, MAX_INT64, but_not=0),
         604_800_000,
-        "How many milliseconds a sealed segment is kept after its newest record. -1: forever.",
+        "How many milliseconds a sealed segment is kept after its last write, or its newest timestamp if that is "
+        "later. -1: forever.",
         topic_type=Integer(-1, MAX_INT64),
         keeps=more_if_higher,
     )

@@ -3,5 +3,6 @@
 - ``clean_stop`` records where each log ends, so that the next start needn't scan.
 - ``folder_use`` gathers the evidence of a power loss or a restored backup, and ``verdict`` judges it.
 - ``unrecorded`` finds segments that the metadata lacks.
+- ``missing_logs`` finds those that a backup lacks, with the help of ``log_ends``.
 - ``old_logs`` prepares the logs of earlier releases for recovery.
 """
