@@ -49,6 +49,16 @@ def last_restore(image: ClusterImage) -> int:
     return floor if floor >= EPOCH_STEP else 0
 
 
+def last_loss(image: ClusterImage, topic_name: str) -> int:
+    """Like `last_restore`, but a jump in the offsets of this topic's first partition counts too.
+
+    Each loss of its newest records causes such a jump, to a number that tells its time.
+    """
+    topic = image.topic(topic_name)
+    jumped = 0 if topic is None else topic.partitions[0].open.first_offset // (NUMBERS_PER_MS * EPOCH_MS)
+    return max(last_restore(image), jumped if EPOCH_STEP <= jumped <= HIGHEST_NAMED_EPOCH else 0)
+
+
 def lowest_fresh_producer_id(image: ClusterImage) -> int:
     """Each producer id from before the last restore is lower than this. So may be some that were given out since."""
     return image.next_producer_id - PRODUCER_ID_STEP + 1 if last_restore(image) else 0

@@ -16,7 +16,7 @@ from zlib import crc32
 
 from walrusmq.broker.metadata.commands import ForgetTails, RolloverSegment, SetHolders
 from walrusmq.broker.metadata.tails import of_segment
-from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.object_store.tails import usable_tails
@@ -170,6 +170,8 @@ class Backlog:
                     since_s[key] = waiting.oldest_s
             elif partition.config.is_stored is False and not partition.is_gone and self._has_tails(key):
                 self._unwanted.add(key)
+            elif _has_new_schemas(partition):
+                self._rollovers.begin(partition, RolloverReason.AGE)
 
         self._open = followed
         self._checked_s = now_s
@@ -308,6 +310,12 @@ class Backlog:
     def _needs_seal(self, partition: Partition) -> bool:
         """Whether a shutdown seals the open segment, instead of uploading a tail."""
         return partition.config.is_reserved or not self._tails_ms or partition.log.position >= SEALED_BYTES
+
+
+def _has_new_schemas(partition: Partition) -> bool:
+    """These can't wait for a snapshot: a restore also brings back later records, which are unreadable without them."""
+    is_due = partition.topic == SCHEMAS_TOPIC and partition.config.is_reserved and partition.config.is_stored
+    return bool(is_due and partition.is_open and partition.high_position)
 
 
 def _written_position(partition: Partition) -> float:

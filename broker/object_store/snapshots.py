@@ -22,7 +22,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import RecordSnapshot, RecordTails
+from walrusmq.broker.metadata.commands import CreateTopic, RecordSnapshot, RecordTails
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.metadata.store_claim import ClaimStore, is_in_folder
@@ -156,6 +156,8 @@ class Snapshots:
             case RecordTails() if change.result:  # the newest snapshot names a tail that is lost
                 self.store_soon()
             case ClaimStore() if command.folder:  # the new folder has no snapshot
+                self.store_soon()
+            case CreateTopic() if command.name == SCHEMAS_TOPIC:  # a restore finds only the topics of a snapshot
                 self.store_soon()
             case SetCredentials() | DeleteCredential() | ChangeAcls():
                 self.store_soon()

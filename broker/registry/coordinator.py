@@ -11,7 +11,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.floors import last_restore
+from walrusmq.broker.metadata.floors import last_loss
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.broker.registry.call import Call, Text
@@ -232,7 +232,7 @@ class Registry:
         return b"[%s]" % b",".join(parts)
 
     def _new_shard(self, index: int) -> RegistryShard:
-        shard = RegistryShard(index, lambda: last_restore(self._image))
+        shard = RegistryShard(index, lambda: last_loss(self._image, SCHEMAS_TOPIC))
         shard.highest_ids |= self._ids_before_reset
         return shard
 

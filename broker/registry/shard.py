@@ -63,7 +63,7 @@ class RegistryShard:
     """
 
     def __init__(self, index: int = 0, last_restore: Callable[[], int] = lambda: 0) -> None:
-        """``last_restore`` returns a number that grows with each restore from a backup, or 0 if there was none."""
+        """``last_restore`` returns a number that grows with each restore or loss of records, or 0 if there was none."""
         self.index = index
         self.effects: deque[Effect] = deque()
         self.subjects: dict[str, dict[int, Version]] = {}

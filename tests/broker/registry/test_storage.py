@@ -8,15 +8,22 @@ from concurrent.futures import ThreadPoolExecutor
 import confluent_kafka
 import pytest
 from support.clients.schema_registry import Rest, avro
-from support.nodes.embedded import running_node
-from support.nodes.restores import next_snapshot, old_node, restored_node
+from support.nodes.embedded import Wire, running_node
+from support.nodes.restores import next_snapshot, old_node, restored_node, url_of
+from support.timing.clocks import MovedClock
+from support.waiting import until
 
 from walrusmq.broker.registry.records import counter_record
 from walrusmq.broker.registry.shard import RegistryShard
 from walrusmq.client import Admin, Producer
 from walrusmq.client.errors import BrokerError
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
+from walrusmq.runtime.timing import clocks
 from walrusmq.testing import Broker, Cluster
 from walrusmq.testing.nodes.local_cluster import LocalCluster
+
+REGISTRY = {"schema_registry_listen": "127.0.0.1:0"}
 
 
 def test_records_have_confluents_format(walrus):
@@ -87,6 +94,83 @@ async def test_schemas_come_back_from_the_object_store(tmp_path):
         rest = Rest(node.registry.port.url)
         assert await asyncio.to_thread(rest.register, "s", avro()) == 1
         assert await asyncio.to_thread(rest.register, "s", avro("a")) > 100_000
+
+
+def register(node, name):
+    return asyncio.to_thread(Rest(node.registry.port.url).register, name, avro(name))
+
+
+@pytest.mark.medium
+async def test_an_older_topics_folder_skips_the_ids_that_it_lacks(tmp_path):
+    data = tmp_path / "data"
+    async with running_node(data, **REGISTRY) as node:
+        assert await register(node, "a") == 1
+    older = shutil.copytree(data / "topics", tmp_path / "older")
+    async with running_node(data, **REGISTRY) as node:
+        assert await register(node, "b") == 2
+
+    shutil.rmtree(data / "topics")
+    shutil.copytree(older, data / "topics")
+    async with running_node(data, **REGISTRY) as node:
+        after = await register(node, "c")
+    assert after > 100_000
+
+    async with running_node(data, **REGISTRY) as node:
+        assert [await register(node, name) for name in "ad"] == [1, after + 1]
+
+
+@pytest.mark.medium
+async def test_a_schema_reaches_the_store_without_waiting_for_a_snapshot(tmp_path):
+    """Records that use it may be restored from a segment that is newer than the snapshot."""
+
+    def snapshot_indexes():
+        return sorted(int(path.name.partition("-")[0]) for path in tmp_path.glob("bucket/*/snapshots/*-*[0-9]"))
+
+    async with old_node(tmp_path, **REGISTRY, remote_snapshot_interval_ms=300_000, monitor_check_ms=50) as node:
+        await until(snapshot_indexes)
+        since_index = node.image.applied_index
+        first = await register(node, "a")
+        await until(lambda: snapshot_indexes()[-1] > since_index)  # it knows the new topic
+
+        second = await register(node, "b")
+        (schemas,) = node.image.topics_by_name["_schemas"].partitions
+        await until(lambda: not node.led.get("_schemas", 0).log.position and all(s.stored_key for s in schemas.sealed))
+
+    async with restored_node(tmp_path, **REGISTRY) as node:
+        assert [await register(node, name) for name in "ba"] == [second, first]
+
+
+@pytest.mark.medium
+async def test_restores_from_the_store_give_out_no_schema_id_or_producer_id_twice(tmp_path):
+    """Each cluster gives out ids after its last snapshot. The first is restored twice, and then its successor."""
+    schema_ids = []
+    producer_ids = []
+
+    async def use(node, name):
+        async with await Wire.to(node) as wire:
+            await wire.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["shop"]), 4)
+            await until(lambda: not node.services.transactions().shards.is_loading)
+            for transactional_id in (None, "shop"):
+                request = InitProducerIdRequest(transactional_id=transactional_id, transaction_timeout_ms=60_000)
+                answer = await wire.ask(request, 4)
+                assert answer.error_code == 0
+                producer_ids.append(answer.producer_id)
+        schema_ids.append(await register(node, name))
+
+    clock = MovedClock(clocks.wall_ms())
+    url = url_of(tmp_path)
+    for name, source in (("old", None), ("new", "old"), ("again", "old"), ("next", "new")):
+        clock.ms += 60_000
+        given = {"restore": f"file://{tmp_path}/{source}-saved"} if source else {}
+        given |= {"remote_storage_url": f"{url}-{name}", **REGISTRY}
+        async with running_node(tmp_path / name, clock=clock, **given) as node:
+            await register(node, "saved")
+            await node.object_store.snapshots.store_last()
+            shutil.copytree(tmp_path / f"bucket-{name}", tmp_path / f"{name}-saved")
+            await use(node, name)
+
+    assert schema_ids == sorted(set(schema_ids))
+    assert producer_ids == sorted(set(producer_ids))
 
 
 @pytest.mark.slow
