@@ -260,6 +260,7 @@ class Node:
             await self.registry.open(settings.schema_registry_listen)
 
         self.partitions.start_background_work(self._opened)
+        await self.partitions.note_log_ends(self._opened)
 
     async def _accept_clients(self) -> None:
         """Start serving. This comes last, so that no client's request finds a component that hasn't started."""

@@ -227,12 +227,17 @@ class PartitionServices:
             self.repair().start()
 
         self._check_store_setting()
+        for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
+            work.start()
+            opened.push_async_callback(work.stop)
+
+    async def note_log_ends(self, opened: AsyncExitStack) -> None:
+        """From now on, each backup says how long its open logs must be."""
         store = self._store
         notes_ends = partial(self._parts.image.supports, Feature.LOG_ENDS)
         log_ends = LogEnds(store.resources, store.folder, store.open_logs, self._parts.slicer, notes_ends)
-        for work in (log_ends, self._monitor, self._rebalancing, self.cleaner, self._scrubber):
-            work.start()
-            opened.push_async_callback(work.stop)
+        await log_ends.start()
+        opened.push_async_callback(log_ends.stop)
 
     def _has_salvaged(self) -> bool:
         """Whether a segment has a later generation that compaction doesn't explain."""

@@ -85,8 +85,9 @@ class LogEnds:
         self._pause_s = NOTE_S
         self._written: bytes | None = None
 
-    def start(self) -> None:
+    async def start(self) -> None:
         """Call this once the logs are open."""
+        await self._note()
         self._tasks.every(lambda: self._pause_s, self._note, "noting the logs' ends")
 
     async def stop(self) -> None:

@@ -275,7 +275,7 @@ async def test_errors_name_their_cause(tmp_path: Path, monkeypatch: pytest.Monke
 
     monkeypatch.setitem(store_options.RETRIES, "max_retries", 0)
     assert (await error_of(s3_settings(free_port()))).endswith("Connection refused")
-    assert f"{__file__} can't be made" in await error_of({"remote.storage.url": f"file://{__file__}"})
+    assert f"{__file__} can't be used" in await error_of({"remote.storage.url": f"file://{__file__}"})
     async with await asyncio.start_server(not_found, "127.0.0.1", 0) as server:
         given = s3_settings(server.sockets[0].getsockname()[1])
         assert "check the bucket and endpoint" in await error_of(given)
