@@ -146,11 +146,14 @@ class MergeWorld(StoreWorld):
         """The keys whose last record may be lost, because a backup lacks it."""
         self._lost_from = sys.maxsize
         """Segments that end after this offset may be lost, because a backup lacks them."""
+        self._may_lack_segments = False
+        """Whether only a part of a folder was put back. Each later backup lacks the segments that went missing then."""
         self._last_offsets: dict[int, int] = {}
         """By epoch, the last offset that a consumer has seen."""
 
     def settings(self, machine: Machine) -> dict[str, object]:
         given = super().settings(machine) | {"log.cleaner.backoff.ms": 300}
+        given["allow.incomplete.backup"] = self._may_lack_segments
         unused = () if self.has_store else ("remote.", "log.local.")
         return {name: value for name, value in given.items() if not name.startswith(unused)}
 
@@ -247,6 +250,7 @@ class MergeWorld(StoreWorld):
 
     def _put_back(self, machine: Machine, path: str, folder: Folder) -> None:
         machine.note(f"gets the backup of {path}")
+        self._may_lack_segments |= path != DATA
         machine.disk.change((path, folder))
         machine.disk.persist(lambda _: True)
 
