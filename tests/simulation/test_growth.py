@@ -13,7 +13,7 @@ FIRST_SEEDS = {
     "a move ignores the racks": 74,
     "a plan ignores what nodes hold": 17,
     "all moves cost the same": 3,
-    "open segments have no size": 0,
+    "open segments have no size": 5,
     "leading takes space": 17,
 }
 """These have caught the mistakes. Any change to the broker may shift that."""
