@@ -204,6 +204,7 @@ class Node:
         self.image.subscribe(self._follow_access)
         verdict = await startup.open_logs(self._stop.close_metadata_log)
         self.apply_changed_settings()
+        await startup.check_backup(verdict)
         self._settings_log.follow()
         self.image.subscribe(self._follow_settings)
 
@@ -259,6 +260,7 @@ class Node:
             await self.registry.open(settings.schema_registry_listen)
 
         self.partitions.start_background_work(self._opened)
+        await self.partitions.note_log_ends(self._opened)
 
     async def _accept_clients(self) -> None:
         """Start serving. This comes last, so that no client's request finds a component that hasn't started."""

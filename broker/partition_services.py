@@ -35,6 +35,7 @@ from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.resources import NodeCallbacks
+from walrusmq.segments.restarts.log_ends import LogEnds
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
 from walrusmq.segments.store import SegmentStore
 
@@ -229,6 +230,14 @@ class PartitionServices:
         for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
             work.start()
             opened.push_async_callback(work.stop)
+
+    async def note_log_ends(self, opened: AsyncExitStack) -> None:
+        """From now on, each backup says how long its open logs must be."""
+        store = self._store
+        notes_ends = partial(self._parts.image.supports, Feature.LOG_ENDS)
+        log_ends = LogEnds(store.resources, store.folder, store.open_logs, self._parts.slicer, notes_ends)
+        await log_ends.start()
+        opened.push_async_callback(log_ends.stop)
 
     def _has_salvaged(self) -> bool:
         """Whether a segment has a later generation that compaction doesn't explain."""

@@ -100,6 +100,7 @@ def test_an_installed_service_keeps_its_data_across_the_new_unit_and_a_rollback(
     write(machine, 0, 999)
     machine.run("test -L /var/lib/walrusmq")
 
+    machine.run("echo WALRUS_FEATURE_LEVEL_MAX=10 >> /etc/walrusmq.env")
     machine.run(in_clone("new", UPGRADE))
     write(machine, 1000, 1999)
     assert read(machine) == numbers(2000)
@@ -174,7 +175,8 @@ def test_three_machines_keep_their_records_in_the_folder_that_the_file_names(boo
     machines = {number: boot(number) for number in (1, 2, 3)}
     for machine in machines.values():
         machine.run(in_clone("new", install.replace("[codecs", "[certificates,codecs")))
-    machines[1].run(f"cd /root\n{make_secrets}")
+    (secret,) = re.findall("^[0-9a-f]{64}$", machines[1].run(f"cd /root\n{make_secrets}"), re.MULTILINE)
+    settings = settings.replace("the same long secret on all nodes", secret)
 
     for number, machine in machines.items():
         folder = tmp_path / str(number) / "root/etc/walrusmq"
