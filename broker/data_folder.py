@@ -21,9 +21,7 @@ from walrusmq.runtime.disk.files import CLOSED_MODE, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED, read_file, write_durably
 from walrusmq.runtime.system import PLAIN, native, system
 from walrusmq.runtime.text.saved_text import decode
-from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps
-from walrusmq.segments.restarts.old_logs import add_empty_logs, mark_old_gaps
-from walrusmq.segments.stamps import STAMP_FILE
+from walrusmq.segments.restarts.folder_use import FolderStamps
 
 #: The format that this version writes, and the newest that it reads.
 FORMAT_VERSION = 1
@@ -40,8 +38,6 @@ KAFKAS_IDENTITY_NAME = "meta.properties"
 RESTORING_NAME = "restoring"
 #: Folders that exist only after a node has run here.
 DATA_NAMES = ("metadata", "topics")
-#: Files that every release except the first one writes. Their absence identifies a folder of the first release.
-LATER_NAMES = (USE_FILE, "metadata/reserve", f"metadata/{STAMP_FILE}")
 #: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
 #: that begin with a dot (snapshots, mount helpers) may be there too.
 HARMLESS_NAMES = frozenset({LOCK_NAME, IDENTITY_NAME + UNFINISHED, RESTORING_NAME + UNFINISHED, "lost+found"}) | {
@@ -115,7 +111,7 @@ class NodeIdentity:
 
     def adopt(self, found: NodeIdentity) -> None:
         """Adopt the opened folder's identity in place, because the node's components already hold this object."""
-        for name in ("node_id", "cluster_id", *OPTIONAL_FIELDS):
+        for name in ("node_id", "cluster_id", "marks_gaps", *OPTIONAL_FIELDS):
             setattr(self, name, getattr(found, name))
 
 
@@ -154,8 +150,6 @@ class DataFolder:
             elif stored is not None:
                 self._compare("node.id", stored.node_id, None if node_id == stored.given_node_id else node_id)
                 self._compare("cluster.id", stored.cluster_id, cluster_id)
-                self._mark_old_gaps(stored)
-                self._detect_first_release(stored)
         except OSError as error:
             self.close()
             raise DataFolderError(
@@ -200,29 +194,6 @@ class DataFolder:
         self._files.sync_folder(str(self.path))
         self._files.replace(str(self.path / RESTORING_NAME), str(self.path / IDENTITY_NAME))
         self._files.sync_folder(str(self.path))
-
-    def _detect_first_release(self, identity: NodeIdentity) -> None:
-        """If the first release was the last to use this folder, record that in ``node.json``.
-
-        This must happen before any of `LATER_NAMES` is written.
-        """
-        files = self._files
-        metadata = str(self.path / "metadata")
-        if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):
-            return
-        if files.exists(metadata) and files.listdir(metadata):
-            add_empty_logs(files, str(self.path))
-            identity.has_zero_epochs = True
-            self._write_identity(identity)
-
-    def _mark_old_gaps(self, identity: NodeIdentity) -> None:
-        if not identity.marks_gaps:
-            mark_old_gaps(self._files, str(self.path))
-            try:
-                self._write_identity(identity)
-            except OSError as error:
-                if error.errno not in NO_SPACE:  # on a full disk, the next start repeats the marking
-                    raise
 
     def keep(self, identity: NodeIdentity) -> None:
         """Store this node's identity in ``node.json``. Raises DataFolderError."""
@@ -319,7 +290,7 @@ class DataFolder:
             "format_version": FORMAT_VERSION,
             "node_id": identity.node_id,
             "cluster_id": identity.cluster_id,
-            "marks_gaps": True,
+            "marks_gaps": identity.marks_gaps,
         }
         unset = NodeIdentity(identity.node_id, identity.cluster_id)
         stored |= {key: value for key in OPTIONAL_FIELDS if (value := getattr(identity, key)) != getattr(unset, key)}

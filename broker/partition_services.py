@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks
 from walrusmq.broker.on_demand import OnDemand
@@ -32,8 +33,6 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.placement.holders import nearest_first
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
-from walrusmq.protocol.features import Feature
-from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.restarts.log_ends import LogEnds
 from walrusmq.segments.restarts.verdict import Action, FolderVerdict
@@ -125,8 +124,6 @@ class PartitionServices:
         store.resources.callbacks = NodeCallbacks(
             remote_reader=self.remote_reads,
             on_corruption=self._report_corruption,
-            journals_starts=lambda: parts.image.supports(Feature.JOURNALED_STARTS),
-            stores_sums=lambda: parts.image.supports(Feature.STORED_SUMS),
             report_loss=cluster.report_loss,
             on_failed_sync=lambda: self.replication().report_failed_sync(),
         )
@@ -155,11 +152,6 @@ class PartitionServices:
 
         self.led.open_all()
         opened.push_async_callback(self.led.stop)
-
-        if repair.lacks_floors:
-            tasks = Tasks(logger)
-            tasks.run(repair.raise_floors_later(self.led, self.rollovers), "beginning new epochs after the restore")
-            opened.push_async_callback(tasks.end)
 
     def follow_image(self) -> None:
         """Open and close partitions as the image changes.

@@ -90,6 +90,7 @@ class MetadataLog:
         on_change: Called with the time after each pass, when the leader, the members or the state may have changed.
         monotonic: The clock, in seconds. By default, `clocks.steady_s`.
         slicer: Limits how long applying entries holds the event loop.
+        may_snapshot: Says whether the applied state can be written now.
         snapshot_every_entries: The number of small entries between two snapshots of a small state.
         log_file_bytes: The size at which the log begins a new file.
         mark_path: The path of the `SyncMark`, which reveals a folder that has lost synced entries.
@@ -111,6 +112,7 @@ class MetadataLog:
         on_change: Callable[[float], None] | None = None,
         monotonic: Callable[[], float] | None = None,
         slicer: TimeSlicer | None = None,
+        may_snapshot: Callable[[], bool] = lambda: True,
         snapshot_every_entries: int = SNAPSHOT_EVERY_ENTRIES,
         log_file_bytes: int = LOG_FILE_BYTES,
         mark_path: str | None = None,
@@ -155,6 +157,7 @@ class MetadataLog:
         self._next_expiry_s = 0.0
         self._wake = asyncio.Event()
         """Set when a pass is needed. It is cleared before the pass, so a wake-up during a pass is never lost."""
+        self._may_snapshot = may_snapshot
         self._writer = LogWriter(self._storage, snapshot_every_entries, self._wake.set)
 
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
@@ -607,7 +610,7 @@ class MetadataLog:
 
     def _snapshot_if_due(self) -> None:
         """Start a snapshot if one is due, unless the state is about to be replaced by a snapshot from the leader."""
-        is_due = self._writer.is_snapshot_due(self.applied_index)
+        is_due = self._writer.is_snapshot_due(self.applied_index) and self._may_snapshot()
         is_replaced = self.core.snapshot.last_index > self.applied_index
         if not is_due or is_replaced or self._machine.is_busy or self.failure:
             return

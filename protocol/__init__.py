@@ -6,6 +6,5 @@
 - Around a message: ``frames``, and ``foreign`` for other protocols that arrive by mistake.
 - ``records`` has record batches. ``error_codes`` and ``errors`` have Kafka's errors, as numbers and as exceptions.
 - ``member_data`` decodes the subscriptions and assignments of classic groups.
-- ``features`` lists what waits for a feature level. Nodes and tools read the same list.
 - ``acls`` and ``scram`` are what clients and broker share of authorization and authentication.
 """

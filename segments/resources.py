@@ -74,9 +74,8 @@ class RemoteReader(Protocol):
         """When the segment's file was written. Raises KafkaStorageError."""
 
 
-async def _report_nowhere(only: object) -> bool:
+async def _report_nowhere(only: object) -> None:
     """Do nothing: a store without a node has no cluster to tell."""
-    return True
 
 
 class NodeCallbacks(NamedTuple):
@@ -85,11 +84,7 @@ class NodeCallbacks(NamedTuple):
     remote_reader: RemoteReader | None = None
     on_corruption: ReportCorruption = lambda *_: False
     """Requests the repair of a corrupt sealed log."""
-    journals_starts: Callable[[], bool] = lambda: False
-    """Says whether the journal may hold a segment's first files, which earlier releases can't replay."""
-    stores_sums: Callable[[], bool] = lambda: False
-    """Says whether a log may get a `.sums` file, which earlier releases don't know."""
-    report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[bool]] = _report_nowhere
+    report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[None]] = _report_nowhere
     """Tells the cluster that this node may have lost acknowledged records: see `Cluster.report_loss`."""
     on_failed_sync: Callable[[], object] | None = None
     """Called once for each follower's log whose sync fails."""

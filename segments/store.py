@@ -128,8 +128,7 @@ class SegmentStore:
         await resources.stop()
 
     async def _write_clean_shutdown(self) -> None:
-        with_sums = self.resources.callbacks.stores_sums()
-        stop = CleanStop(self.resources.clock.now_ms(), self.opener.unopened_points(), with_sums=with_sums)
+        stop = CleanStop(self.resources.clock.now_ms(), self.opener.unopened_points())
         unopened = self.opener.unscanned & self.folders.names
         for key, partition in self._partitions.items():
             stop.add(key, partition.log, partition.producers, partition.saved_state)

@@ -56,13 +56,12 @@ async def store_start(resources: StoreResources, start: SegmentStart, prepare: C
     """
     thread = resources.file_thread(start.folder)
     commit = resources.commit
-    is_shared = resources.callbacks.journals_starts()
 
     def write() -> bool:
         """Returns whether the files still have to be made durable."""
         if not prepare():
             return False
-        if start.write() and is_shared:
+        if start.write():
             return True
         sync()
         return False
@@ -93,8 +92,7 @@ def begin_checkpoint(
 
     def write() -> None:
         assert log.synced_position >= point.position, "a checkpoint vouches only for synced bytes"
-        with_sums = resources.callbacks.stores_sums()
-        blocks = log.index_files.next_blocks(log.indexes, point.position, point.end_offset, with_sums=with_sums)
+        blocks = log.index_files.next_blocks(log.indexes, point.position, point.end_offset)
         work = partial(log.write_checkpoint, blocks, point, snapshot)
         resources.file_thread(log.folder).start(f"a checkpoint of {log.file.path}", work)
 

@@ -57,9 +57,4 @@ def _missing_shards(image: ClusterImage, topic_name: str, listed: Iterable[Liste
     coverage.add(ListedShards(count=len(topic.partitions)))
     for shards in listed:
         coverage.add(shards)
-
-    if coverage.is_stated:
-        return [(topic.id, index) for index in coverage.missing]
-
-    # An older node names no shards, so only those without a leader are known to be missing.
-    return [(topic.id, index) for index, partition in enumerate(topic.partitions) if not image.has_leader(partition)]
+    return [(topic.id, index) for index in coverage.missing]

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.assembly import logins
 from walrusmq.broker.cluster.closed_ports import check_before_registering
 from walrusmq.broker.cluster.founding import listening_time_s
-from walrusmq.broker.cluster.late_profile import LateProfile
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
 from walrusmq.broker.cluster.outvoted import OutvotedFlag, set_aside_if_outvoted
 from walrusmq.broker.cluster.registration import end_draining
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
+from walrusmq.broker.migrations.gate import Gate
+from walrusmq.broker.migrations.old_folders import prepare_folder
 from walrusmq.broker.security import lost_protections
 from walrusmq.consensus.errors import Outvoted
 from walrusmq.consensus.metadata_log import MetadataLog
@@ -75,6 +76,7 @@ class Startup:
         self.folder = DataFolder(store.folder, self._urgent_files)
         self._outvoted = OutvotedFlag(store.folder, self._urgent_files)
         self._has_own_metadata = True
+        self._gate = Gate(parts, cluster)
 
     async def open_folder(self, object_store: ObjectStore | None) -> None:
         """Lock the data folder, and read the node's identity. With a new folder, join, found or restore a cluster."""
@@ -103,6 +105,9 @@ class Startup:
             self._parts.me.adopt(identity)
         else:
             self._parts.me.adopt(identity)
+            if self._outvoted.read() is None:  # otherwise the stored metadata doesn't count
+                await self._gate.before_opening(self._files, self._metadata)
+            prepare_folder(self.folder, self._urgent_files, self._parts.me)
             await rejoin_if_lost(self._parts.me, self.folder, self._files, settings, self._cluster.wait_for_call)
             await self._cluster.listen()
 
@@ -176,8 +181,12 @@ class Startup:
             await BackupCheck(self._parts, self._store, self._partitions.led).run(may_go_on=may_go_on)
 
     async def register(self, addresses: dict[str, HostPort]) -> None:
-        """Record this start in the metadata log. The later steps rely on the image having caught up to that entry."""
+        """Record this start in the metadata log, and wait until an old cluster is upgraded.
+
+        The later steps rely on the image having caught up to that entry, and ask for no feature level up to 10.
+        """
         await set_aside_if_outvoted(self._parts, self._store, self._outvoted)
+        await self._parts.lifecycle.unless_failed(self._gate.before_registering())
         await check_before_registering(self._parts, addresses)
         await self._cluster.register(addresses)
         record_use(self._urgent_files, self._store.folder)
@@ -187,10 +196,7 @@ class Startup:
         feature_levels = FeatureLevels(self._parts.image, self._parts.proposer)
         await feature_levels.start(self._cluster.registration.profile)
         self._opened.push_async_callback(feature_levels.stop)
-
-        late_profile = LateProfile(self._parts, self._cluster.registration.profile)
-        await late_profile.start()
-        self._opened.push_async_callback(late_profile.stop)
+        await self._parts.lifecycle.unless_failed(self._gate.wait(self._cluster.registration.profile))
 
     async def create_users_and_topics(self) -> None:
         """Create the users and topics that the settings ask for.
@@ -231,6 +237,7 @@ class Startup:
             on_change=self._cluster.on_change,
             slicer=self._parts.slicer,
             monotonic=self._parts.awake.monotonic,
+            may_snapshot=lambda: not self._gate.is_old,  # or the earlier release couldn't start again
             mark_path=os.path.join(self.folder.path, MARK_FILE),
             is_copy=is_copy,
             is_member_away=self._cluster.is_member_away,

@@ -15,6 +15,5 @@
   ``disk_reports`` tell the balancer what the disks hold.
 - ``majority`` tells whether the whole cluster is stopping.
 - ``multi_node`` assembles the parts that a one-node cluster doesn't need.
-- ``late_profile`` records a running node's settings once the feature level allows that.
 - ``closed_ports`` notices a node that would advertise a port which it has closed.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.cluster_secret import ClusterSecret
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import AnswerHere, PeerHandler, StreamHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.consensus.transport.dialed_connection import DialedConnection
+    from walrusmq.consensus.transport.hello import Peer
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -96,7 +97,7 @@ class Cluster:
 
     async def listen(self) -> None:
         """Listen for other nodes, before the metadata log is open. Raises OSError, SecretNeeded."""
-        if self._parts.me.has_joined:
+        if self._parts.me.has_joined or self._multi_node is not None:
             await self._ensure_multi_node()
         else:
             self._socket = self._socket or self._bind()
@@ -111,6 +112,10 @@ class Cluster:
         parts = self._parts
         self._socket = self._bind()
         return await wait_for_member(self._socket, parts.me.cluster_id, parts.encryption.between_nodes, wait_s)
+
+    async def greet(self, addresses: Collection[Address]) -> list[Peer]:
+        """The nodes of this cluster that answer at these addresses. Raises OSError, SecretNeeded."""
+        return await (await self._ensure_multi_node()).peers.greet(addresses) if addresses else []
 
     async def join_or_found(self) -> NodeIdentity:
         """Listen, and find an identity for an empty data folder.
@@ -201,15 +206,14 @@ class Cluster:
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
-    async def report_loss(self, only: tuple[bytes, int, int] | None = None) -> bool:
+    async def report_loss(self, only: tuple[bytes, int, int] | None = None) -> None:
         """Register again, as a node that may have lost records. The node stops being a replica of all open segments.
 
-        ``only`` limits the loss to one segment, by topic id, partition and id, if the feature level allows that.
-        Returns whether the report covers all segments, once it is applied. If the node stops first, the caller is
-        cancelled, and the next start reports the loss.
+        ``only`` limits the loss to one segment, by topic id, partition and id. Returns once the report is applied.
+        If the node stops first, the caller is cancelled, and the next start reports the loss.
         """
         lost = None if only is None else LostSegment(topic_id=only[0], partition=only[1], segment_id=only[2])
-        return await self.registration.report_loss(lost)
+        await self.registration.report_loss(lost)
 
     async def end_session(self, timeout_s: float) -> None:
         """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""

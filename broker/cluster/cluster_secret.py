@@ -16,9 +16,6 @@ from walrusmq.consensus.transport.secret import Secret
 
 logger = logging.getLogger("walrusmq.cluster")
 
-# Releases up to this feature level generate no secret. While ``feature.level.max`` allows a downgrade to them, the
-# secret stays optional.
-LAST_LEVEL_WITHOUT = 4
 # Warn if the secret is still optional after this time. Up-to-date members prove it much sooner.
 WARN_AFTER_S = 10.0
 
@@ -64,19 +61,14 @@ class ClusterSecret:
             return
 
         others = {member.node_id for member in parts.proposer.log.core.configuration.members} - {parts.me.node_id}
-        max_level = parts.settings.feature_level_max
-        is_held = bool(others and max_level and max_level <= LAST_LEVEL_WITHOUT)
         unproven = secret.unproven(others)
-        if not unproven and not is_held:
+        if not unproven:
             secret.require()
             drop_unproven()
         elif parts.clock.monotonic() >= self._warn_at_s:
             self._warn_at_s = float("inf")
-            why = "feature.level.max allows a downgrade"
-            if unproven:
-                why = f"these nodes are down, older, unprotected or another user's: {', '.join(map(str, unproven))}"
             logger.warning(
-                "users of this machine can still pose as a member at internal.listen, because %s. "
-                "See docs/reference/security.md#the-generated-cluster-secret",
-                why,
+                "users of this machine can still pose as a member at internal.listen, because these nodes are down, "
+                "unprotected or another user's: %s. See docs/reference/security.md#the-generated-cluster-secret",
+                ", ".join(map(str, unproven)),
             )

@@ -18,7 +18,6 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.transport import Transport
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.work.tasks import Tasks, start_task
@@ -76,8 +75,7 @@ class CrashDetector:
         return node_id == self._proposer.log.leader and node_id not in self._deposed
 
     def _would_declare(self, node_id: int) -> bool:
-        is_able = self._controller.is_active and self._image.supports(Feature.REPLICATION)
-        return is_able and self._image.is_live(node_id) and node_id not in self._declared
+        return self._controller.is_active and self._image.is_live(node_id) and node_id not in self._declared
 
     async def _watch(self, node_id: int) -> None:
         backoff = Backoff(FIRST_PAUSE_S, MAX_PAUSE_S)

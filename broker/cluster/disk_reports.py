@@ -11,7 +11,6 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.segments.segment import PartitionKey
@@ -32,8 +31,7 @@ class DiskReports:
 
     async def collect(self) -> Disks:
         """Ask all live nodes."""
-        lists_segments = self._image.supports(Feature.SIZED_BALANCING)
-        request = DescribeNodeRequest(lists_open_segments=lists_segments)
+        request = DescribeNodeRequest(lists_open_segments=True)
         node_ids = [node.id for node in self._image.live_nodes]
         await asyncio.gather(*(self._ask(node_id, request) for node_id in node_ids))
         self._reports = reports = {node_id: self._reports[node_id] for node_id in node_ids if node_id in self._reports}
@@ -43,8 +41,6 @@ class DiskReports:
             for node_id, report in reports.items()
             if report.disk_total_bytes > 0
         }
-        if not lists_segments:
-            return Disks(by_node)
 
         open_bytes: dict[PartitionKey, int] = {}
         shared: set[PartitionKey] = set()

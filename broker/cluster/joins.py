@@ -13,12 +13,12 @@ from walrusmq.broker.metadata.capabilities import check_protections
 from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.placement.voters import next_change, voting_layout
+from walrusmq.broker.placement.layout import layout_of
+from walrusmq.broker.placement.voters import next_change
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode, KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.network.address import Address
@@ -118,11 +118,11 @@ class Joins:
         return response
 
     def _awaits_own_profile(self) -> bool:
-        """Whether the cluster is about to record its settings. A new node must not come before the founder."""
+        """Whether the cluster has yet to record its settings, as it is being founded or upgraded. New nodes wait."""
         own = self._image.nodes.get(self._me.node_id)
         if own is None:
             return not self._image.nodes
-        return own.profile is None and self._image.common_feature_level >= Feature.CLUSTER_SETTINGS.level
+        return own.profile is None
 
     def _running(self) -> set[int]:
         """This node, and the live nodes that it has heard from within an election time."""
@@ -267,7 +267,7 @@ class Joins:
             silent=silent,
             lost=lost,
             absent={learner for learner in members.learners - able if may_return(learner, self._image, members)},
-            layout=voting_layout(self._image),
+            layout=layout_of(self._image),
         )
         if change is not None:
             self._is_changing = True

@@ -16,7 +16,6 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import counted, some_of
 from walrusmq.runtime.timing.time_slicer import Steps, batches
 from walrusmq.runtime.work.tasks import Tasks, all_of
@@ -95,8 +94,6 @@ class HandOver:
 
         parts = self._parts
         image = self._image
-        if not image.supports(Feature.BALANCED_PLACEMENT):
-            return
 
         keys = await parts.slicer.run(fixed_partitions(image, parts.settings, node_id))
         if not keys:

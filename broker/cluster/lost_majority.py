@@ -22,31 +22,28 @@ from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import (
     NEVER_REGISTERED,
     Command,
-    CompactSegment,
     EndSession,
     ForgetTails,
     MoveSegment,
     RemoveNode,
-    RolloverSegment,
-    UnregisterNode,
 )
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
-from walrusmq.broker.metadata.stored_image import stored_image
+from walrusmq.broker.metadata.stored_image import stored_image, stored_members
 from walrusmq.broker.metadata.tails import stored_of
 from walrusmq.broker.metadata.value_changes import removal_effects
 from walrusmq.broker.metadata.values_in_effect import pins_before_removal
+from walrusmq.broker.migrations import old_recovery
+from walrusmq.broker.migrations.old_folders import prepare_folder
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
 from walrusmq.consensus.group_storage import GroupStorage
-from walrusmq.consensus.raft.configuration import Configuration, decode_configuration, encode_configuration
+from walrusmq.consensus.raft.configuration import Configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.findings.finding import Finding
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.disk.files import Files, OsFiles
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER
-from walrusmq.segments.rollover_reason import RolloverReason
 
 UNUSABLE = (
     DataFolderError,
@@ -97,6 +94,7 @@ class StoppedMember:
             self.node_id = identity.node_id
             self.cluster_id = identity.cluster_id
             self._identity = identity
+            prepare_folder(self._folder, files, identity)
             self._read()
         except BaseException:
             self.close()
@@ -116,11 +114,7 @@ class StoppedMember:
         self.last_term = entries[-1].term if entries else snapshot.last_term
 
         self._image = stored_image(recovered, has_zero_epochs=self._identity.has_zero_epochs)
-        configuration = snapshot.configuration
-        for entry in entries:
-            if entry.kind == KIND_CONFIGURATION:
-                configuration = entry.payload
-        self.members = decode_configuration(configuration) if configuration else Configuration()
+        self.members = stored_members(recovered)
         if self.node_id in self._image.removed_nodes:
             raise RemovedFromCluster(self.node_id)
 
@@ -182,14 +176,13 @@ class StoppedMember:
 
     def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
-        has_replicas = self._image.supports(Feature.REPLICATION)
-        if has_replicas:
-            yield from self._prefix_commands(lost)
-        else:
-            yield from self._emptying_commands(lost)
+        if old_recovery.lacks_replicas(self._image):
+            yield from old_recovery.removal_commands(self._image, lost, self.node_id)
+            return
 
+        yield from self._prefix_commands(lost)
         for node_id in lost:  # End all their sessions first, so that no lost node inherits a partition from another.
-            if has_replicas and self._image.is_live(node_id):
+            if self._image.is_live(node_id):
                 yield EndSession(node_id=node_id, incarnation=self._image.nodes[node_id].incarnation)
 
         for node_id in sorted(set(lost) - self._image.removed_nodes):
@@ -197,10 +190,7 @@ class StoppedMember:
 
             known = self._image.nodes.get(node_id)
             incarnation = NEVER_REGISTERED if known is None else known.incarnation
-            if has_replicas:
-                yield RemoveNode(node_id=node_id, incarnation=incarnation, loses_records=True, heirs=[self.node_id])
-            else:
-                yield UnregisterNode(node_id=node_id, incarnation=incarnation)
+            yield RemoveNode(node_id=node_id, incarnation=incarnation, loses_records=True, heirs=[self.node_id])
 
     def _prefix_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Save this node's prefixes of the segments that went on without it, as they do during its clean stop."""
@@ -247,34 +237,3 @@ class StoppedMember:
         size_bytes = self._files.size_of(folder.file(opened.id, LOG)) or 0
         if size_bytes > tails[-1].end_position:
             yield ForgetTails(topic_id=folder.topic_id, partition=folder.index, lost_key=tails[0].stored_key)
-
-    def _emptying_commands(self, lost: Collection[int]) -> Iterator[Command]:
-        """Move all segments off the lost nodes. Without `Feature.REPLICATION`, removal needs that."""
-        for topic, index, partition in list(self._image.partitions()):
-            if partition.open.leader in lost:
-                yield self._begin_anew(topic.id, index, partition)
-            for segment in [sealed for sealed in partition.sealed if set(sealed.holders) <= set(lost)]:
-                # as if compaction had emptied it: consumers skip it
-                yield CompactSegment(
-                    topic_id=topic.id, partition=index, segment_id=segment.id, generation=segment.generation + 1
-                )
-
-    def _begin_anew(self, topic_id: bytes, index: int, partition: PartitionImage) -> RolloverSegment:
-        """Seal the lost segment as empty, and open the next segment on this node.
-
-        The next start skips a range of offsets, because the lost records may have used them.
-        """
-        lost = partition.open
-        return RolloverSegment(
-            topic_id=topic_id,
-            partition=index,
-            segment_id=lost.id,
-            leader=lost.leader,
-            leader_incarnation=self._image.nodes[lost.leader].incarnation,
-            first_offset=lost.first_offset,
-            end_offset=max(lost.first_offset, partition.log_start_offset),
-            members=list(lost.members),
-            reason=RolloverReason.LEADER_LOST,
-            next_leader=self.node_id,
-            next_members=[self.node_id],
-        )

@@ -30,13 +30,13 @@ from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks, ServingCallbacks
-from walrusmq.broker.placement.voters import next_change, voting_layout
+from walrusmq.broker.placement.layout import layout_of
+from walrusmq.broker.placement.voters import next_change
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal import LAST_VERSION, Purpose
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.describe_members import DescribeMembersRequest
@@ -186,8 +186,6 @@ class MultiNode:
             self._heartbeats.start()
         self._heartbeats.wake_if_needed()
 
-        if not self._image.supports(Feature.IDLE_HEARTBEATS) and log.core.leadership is not None:
-            log.core.leadership.end_idle()
         if self.controller.on_change(now_s):
             self.admission.on_change(now_s)
             self.removal.on_change()
@@ -228,7 +226,7 @@ class MultiNode:
             able=able,
             silent=nobody,
             lost=nobody,
-            layout=voting_layout(image),
+            layout=layout_of(image),
         )
         return change is not None
 

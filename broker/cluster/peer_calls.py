@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -24,13 +25,12 @@ from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
-from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
+from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, TransportError
 from walrusmq.consensus.transport.hello import HelloIdentity as TransportIdentity
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.secret import Secret
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, STREAM_KEY
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
@@ -127,6 +127,17 @@ class Peers:
         self._names.adopt(joined.names)
         return joined
 
+    async def greet(self, addresses: Collection[Address]) -> list[Peer]:
+        """See `Cluster.greet`."""
+        found = []
+
+        async def greet(address: Address) -> None:
+            with contextlib.suppress(TransportError, TimeoutError):
+                found.append(await asyncio.wait_for(self.transport.greet(address), CALL_TIMEOUT_MS / 1000))
+
+        await asyncio.gather(*map(greet, addresses))
+        return found
+
     def set_ids(self, node_id: int, cluster_id: str) -> None:
         """Use these ids in future handshakes."""
         self.transport.identity = replace(self.transport.identity, cluster_id=cluster_id, node_id=node_id)
@@ -172,8 +183,6 @@ class Peers:
         """Update the connections to match the members in the metadata log."""
         if self._me.incarnation > self.transport.identity.incarnation:
             self.transport.set_incarnation(self._me.incarnation)
-        if self._image.supports(Feature.REPLICATION):
-            self.transport.link_streams()
 
         core = self._proposer.log.core
         members = core.configuration

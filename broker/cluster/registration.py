@@ -39,7 +39,6 @@ from walrusmq.broker.settings.listeners import CLIENT_LISTENER, complete_address
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.network.address import Address, HostPort, is_loopback
 from walrusmq.runtime.network.sockets import is_wildcard
 from walrusmq.runtime.timing.waits import wake
@@ -200,9 +199,8 @@ class Registration:
         self._may_register.set()
         self.renew()
 
-    async def report_loss(self, only: LostSegment | None) -> bool:
+    async def report_loss(self, only: LostSegment | None) -> None:
         """Return once a registration that began after this call is in the image. See `Cluster.report_loss`."""
-        only = only if self._image.supports(Feature.SEGMENT_LOSSES) else None
         self._run.lose_records(only)
         if self._is_stopped:
             raise asyncio.CancelledError
@@ -211,7 +209,6 @@ class Registration:
         self._reports.append(report)
         self.renew()
         await report
-        return only is None
 
     def renew_if_moved(self) -> None:
         """Register again if this node's client address has changed."""

@@ -20,8 +20,7 @@ from walrusmq.broker.cluster.leaving import HandOver, LeavingMarks, held_by, los
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode, UnregisterNode
-from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
+from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.metadata.values_in_effect import pins_before_removal
 from walrusmq.broker.node_parts import NodeParts
@@ -31,8 +30,7 @@ from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, TransportError
 from walrusmq.consensus.transport.hello import Peer
-from walrusmq.protocol.errors import ErrorCode, KafkaError, UnsupportedVersion
-from walrusmq.protocol.features import Feature
+from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
 from walrusmq.runtime.text.plurals import counted
@@ -229,11 +227,11 @@ class Removal:
     def _log_removal(self, change: MetadataChange) -> None:
         """Log a removal when it is applied, because a proposal can take effect even after it has timed out."""
         command = change.command
-        if not isinstance(command, UnregisterNode | RemoveNode) or command.node_id not in self._proposed:
+        if not isinstance(command, RemoveNode) or command.node_id not in self._proposed:
             return
         node_id = command.node_id
         lost = self._proposed.pop(command.node_id)
-        if lost and isinstance(command, RemoveNode) and command.loses_records:
+        if lost and command.loses_records:
             logger.error("node %d was removed from the cluster, with the only replica of %s", node_id, lost)
         elif node_id != self._me.node_id:  # a removed node logs its own removal
             logger.warning("node %d was removed from the cluster", node_id)
@@ -249,36 +247,23 @@ class Removal:
         if not lost:
             return ""
 
-        can_give_up = image.supports(Feature.REPLICATION)
-        outdated = [node.id for node in image.live_nodes if node.highest_feature_level < Feature.REPLICATION.level]
-        if request.loses_records and not can_give_up and not outdated:
-            await raise_level_past_dead_nodes(image, self._proposer)
-            raise DecommissionInProgress(f"the upgrade is finished without node {node_id}")
-
-        if request.loses_records and can_give_up:
+        if request.loses_records:
             if not self._has_no_lease(node_id):  # it may only look dead, and still acknowledge records
                 raise DecommissionInProgress(f"waiting until the lease of node {node_id} has ended")
             return lost
 
-        if request.replaced_incarnation and can_give_up:
+        if request.replaced_incarnation:
             await self._marks.keep(node_id)  # so that its other segments are repaired now
 
         way_out = f"give them up with {command('node remove', str(node_id), '--lose-records')}"
-        if outdated:
-            way_out = f"upgrade node {', '.join(map(str, outdated))}, without feature.level.max, and then {way_out}"
         raise NodeInUse(
             f"node {node_id} holds the only copy of {lost}. The records would be lost: start the node, so that it can "
             f"hand them over, or {way_out}"
         )
 
     async def _check_live(self, node_id: int) -> None:
-        """Raise DecommissionInProgress while the node holds data, or UnsupportedVersion if the data can't be moved."""
+        """Raise DecommissionInProgress while the node holds data."""
         image = self._image
-        if not image.supports(Feature.REPLICATION) and any(image.partitions_on(node_id)):
-            raise UnsupportedVersion(
-                f"node {node_id} can't hand over its data below feature level {Feature.REPLICATION.level}: "
-                "upgrade all nodes first, and leave out feature.level.max"
-            )
 
         await self._hand_over.reassign(node_id)
         held = await self._slicer.run(held_by(image, node_id))
@@ -292,16 +277,14 @@ class Removal:
 
     async def _propose(self, node_id: int, incarnation: int, *, loses_records: bool) -> None:
         image = self._image
-        command: UnregisterNode | RemoveNode = UnregisterNode(node_id=node_id, incarnation=incarnation)
-        if image.supports(Feature.REPLICATION):
-            others = [node for node in image.nodes.values() if node.id != node_id]
-            heirs = [node for node in others if node.is_live and not node.is_leaving] or others
-            command = RemoveNode(
-                node_id=node_id,
-                incarnation=incarnation,
-                loses_records=loses_records,
-                heirs=sorted(node.id for node in heirs),
-            )
+        others = [node for node in image.nodes.values() if node.id != node_id]
+        heirs = [node for node in others if node.is_live and not node.is_leaving] or others
+        command = RemoveNode(
+            node_id=node_id,
+            incarnation=incarnation,
+            loses_records=loses_records,
+            heirs=sorted(node.id for node in heirs),
+        )
 
         for pin in pins_before_removal(image, node_id):
             await self._proposer.propose(pin)

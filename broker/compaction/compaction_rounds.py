@@ -26,7 +26,6 @@ from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.timing.clocks import is_ahead, is_dated
@@ -73,11 +72,7 @@ class _SegmentsGone(Exception):
 
 
 class _WhileLed(Pace):
-    """Ends a round when its partition leaves this node.
-
-    Without `Feature.REPLICATION`, the next leader may use the same generation numbers. If the partition
-    then came back, a round that kept running could overwrite files that are in use.
-    """
+    """Ends a round when its partition leaves this node, since its result would be refused."""
 
     def __init__(self, pace: Pace, partition: Partition) -> None:
         super().__init__()
@@ -280,7 +275,7 @@ class CompactionRounds:
         """Record how far a round has come. Raises _SegmentsGone."""
         self._unrecorded[partition] = cleaned, epoch
         # If a skipped log is put back, this round's keys must still be applied to it.
-        if not self._image.supports(Feature.MERGES) or not self._is_whole(partition):
+        if not self._is_whole(partition):
             return
         try:
             await self._parts.proposer.propose(
@@ -310,7 +305,6 @@ class CompactionRounds:
             ),
             _WhileLed(self._pace, partition),
             crossing_aborts(partition),
-            with_sums=self._store.resources.callbacks.stores_sums(),
         )
 
     async def _restore_gaps(self, partition: Partition, segments: Sequence[SealedSegment]) -> None:
@@ -346,7 +340,7 @@ class CompactionRounds:
 
     def may_merge(self, partition: Partition) -> bool:
         """Whether `merge` could find work. This doesn't look at the segments."""
-        if not self._image.supports(Feature.MERGES) or not partition.config.is_only_compacted:
+        if not partition.config.is_only_compacted:
             return False
         if partition.is_gone or partition.topic_id not in self._image.topics:
             return False

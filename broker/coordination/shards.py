@@ -28,7 +28,6 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.move_waits import wait_while
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.timing.backoff import Backoff
@@ -481,7 +480,7 @@ class Shards(Generic[S]):
         if ownership.is_writing_snapshot or ownership.is_over or ownership.shard is None or not self.log.has_snapshots:
             return
 
-        if ownership.snapshots.is_due and self._image.supports(Feature.COORDINATOR_SNAPSHOTS):
+        if ownership.snapshots.is_due:
             ownership.is_writing_snapshot = True
             name = f"{self.log.name}/{ownership.shard.index}"
             self._tasks.run(self._write_snapshot(name, ownership), f"writing a snapshot of {name}")

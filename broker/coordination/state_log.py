@@ -313,10 +313,7 @@ def _read_piece(partition: Partition, offset: int) -> bytes | None:
 
 
 def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordBatch]:
-    """Decode batches and check their offsets, since older releases don't verify the batches that they send.
-
-    Raises CorruptMessage.
-    """
+    """Decode batches and check their offsets, which no checksum covers. Raises CorruptMessage."""
     next_offset = 0
     for batch in decode_batches(data):
         if batch.header.base_offset < next_offset or batch.header.last_offset >= partition.log_end_offset:

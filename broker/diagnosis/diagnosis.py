@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.diagnosis.backlogs import Backlogs
-from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
+from walrusmq.broker.handlers.cluster_view.client_reports import client_report
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.lifecycle import ROUTINE
 from walrusmq.broker.security.gateway_tokens import Client
@@ -109,9 +109,6 @@ class Diagnosis:
         return reports, [answer for answer in answers if isinstance(answer, Finding)]
 
     async def _troubles(self, node_id: int) -> ClientReport | Finding | None:
-        if not can_report(self._node, node_id):
-            return None  # the feature level is held back, which has its own finding
-
         try:
             return await client_report(self._node, ClientQuery(node_id=node_id, troubles=True), self._user)
         except (KafkaError, TransportError) as error:

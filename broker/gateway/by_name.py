@@ -18,7 +18,6 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.coverage import Coverage, ListedShards
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import API_BY_KEY, offset_commit, offset_fetch
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsResponse, DescribeLogDirsResult
 from walrusmq.protocol.schema import schema_of
@@ -226,9 +225,8 @@ class Listing(NamedTuple):
     async def forward(self, request: Any, context: ForwardingContext) -> Any:
         """Merge the lists of all live nodes. Fails if any node does, because a partial list would look complete."""
         image = context.node.image
-        asked = replace_fields(request, include_shards=image.supports(Feature.FORWARDED_ANSWERS))
-        if asked.include_shards:  # old versions have no tagged fields
-            context = replace(context, api_version=API_BY_KEY[request.SCHEMA.api_key].max_version)
+        asked = replace_fields(request, include_shards=True)
+        context = replace(context, api_version=API_BY_KEY[request.SCHEMA.api_key].max_version)  # it has tagged fields
 
         response = _response_class(request)()
         coverage = Coverage()

@@ -44,7 +44,6 @@ from walrusmq.protocol.errors import (
     NotCoordinator,
     RebalanceInProgress,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.timing.waits import Deadlines, Deferred
@@ -300,9 +299,6 @@ class GroupCoordinator:
 
     async def store_silent_members(self) -> None:
         """Store the deadlines of members with overdue heartbeats, for the next coordinator."""
-        if not self._image.supports(Feature.COORDINATOR_SNAPSHOTS):
-            return
-
         for shard in self.shards.loaded:
             await self._slicer.run(shard.silent.check(self.now_ms()))
             self.shards.act(shard)

@@ -16,7 +16,7 @@ from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, ca
 from walrusmq.broker.metadata.commands import AUTO_REPLICAS, AssignPartition, MarkAutomatic
 from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.members import with_replicas
-from walrusmq.broker.placement.new_partitions import checked_nodes, checked_replicas
+from walrusmq.broker.placement.new_partitions import check_replicas, checked_nodes
 from walrusmq.broker.placement.pools import ROTATING, pool_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import (
@@ -26,7 +26,6 @@ from walrusmq.protocol.errors import (
     KafkaError,
     PolicyViolation,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.alter_partition_reassignments import (
     SAME_REPLICAS,
     AlterPartitionReassignmentsRequest,
@@ -99,7 +98,6 @@ def _plan(
     if request.to_next_node:
         return partial(node.requested_rollovers.roll_over, topic.id, index)
     if request.to_automatic:
-        context.require_feature(Feature.BALANCED_PLACEMENT)
         if pool_of(topic, node.settings) is None:
             raise PolicyViolation(f"the topic {name} is pinned: set its walrus.rotation to on")
         return partial(_mark_automatic, node, topic.id, index, is_automatic=True)
@@ -116,8 +114,6 @@ def _plan(
     partition = topic.partitions[index]
     present = possible_replicas(image, partition.copies)
     if len(nodes) == 1 and (context.client_id, context.api_version) == ROLLOVER_COMMAND:
-        return partial(_move_leader, node, topic.id, index, nodes[0])
-    if len(nodes) == present == 1 and not image.supports(Feature.REPLICATION):
         return partial(_move_leader, node, topic.id, index, nodes[0])
 
     if len(nodes) != present and not request.allow_replication_factor_change:
@@ -137,8 +133,7 @@ def _plan(
 def _check_replicas(node: Services, factor: int) -> None:
     if factor < AUTO_REPLICAS:
         raise InvalidReplicationFactor(f"a partition can't have {factor} copies")
-    if checked_replicas(node.image, node.settings, factor) != factor:
-        raise InvalidReplicationFactor(f"Copies need feature level {Feature.REPLICATION.level}: upgrade all brokers.")
+    check_replicas(node.image, node.settings, factor)
 
 
 async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int) -> None:

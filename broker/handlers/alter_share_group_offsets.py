@@ -10,7 +10,6 @@ from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, InvalidRequest, KafkaError, UnknownTopicOrPartition
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.alter_share_group_offsets import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsResponse,
@@ -34,7 +33,6 @@ async def alter_share_group_offsets(
 
     stored = 0
     try:
-        context.require_feature(Feature.SHARE_GROUPS)
         if not request.group_id:
             raise InvalidGroupId("a group's id can't be empty")
 

@@ -11,7 +11,6 @@ from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
 from walrusmq.broker.server.handling import EncodedResponse, Outcome, handles
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import (
     ApiVersion,
@@ -126,11 +125,9 @@ async def _client_of(gateway_id: int, token: bytes, context: Context) -> Client 
 def _encode_response(context: Context) -> EncodedResponse:
     """The encoded response for this version, cached until the cluster's metadata changes."""
     supported = {METADATA_VERSION: (MIN_METADATA_LEVEL, METADATA_LEVEL)}
-    finalized = {METADATA_VERSION: METADATA_LEVEL}
+    finalized = {METADATA_VERSION: METADATA_LEVEL, **FEATURES}
     if context.api_version >= FIRST_VERSION_WITH_LEVEL_ZERO:
         supported |= {name: (0, level) for name, level in FEATURES.items()}
-    if context.node.image.supports(Feature.TRANSACTIONS):
-        finalized |= FEATURES
 
     response = ApiVersionsResponse(
         api_keys=OFFERED,

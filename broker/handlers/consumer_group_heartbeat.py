@@ -9,8 +9,7 @@ from walrusmq.broker.groups.consumer.consumer_requests import Client, check_hear
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import FencedMemberEpoch, KafkaError, NotCoordinator, UnsupportedVersion
-from walrusmq.protocol.features import Feature
+from walrusmq.protocol.errors import FencedMemberEpoch, KafkaError, NotCoordinator
 from walrusmq.protocol.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
@@ -25,11 +24,6 @@ async def consumer_group_heartbeat(
     request: ConsumerGroupHeartbeatRequest, context: Context
 ) -> ConsumerGroupHeartbeatResponse:
     """Answer once the member's changes are stored. A heartbeat never waits for other members."""
-    if not context.node.image.supports(Feature.CONSUMER_PROTOCOL):
-        level = Feature.CONSUMER_PROTOCOL.level
-        text = f"group.protocol=consumer needs feature level {level}: upgrade all nodes, or use classic"
-        context.connection.report(text)
-        return refused_heartbeat(UnsupportedVersion(text))
     coordinator = context.node.groups()
     client_host = f"/{context.connection.client_host}"
     is_joining = request.member_epoch == JOIN_EPOCH

@@ -25,8 +25,6 @@ from walrusmq.broker.security.meters import Meters
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
-from walrusmq.protocol.errors import UnsupportedVersion
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 from walrusmq.runtime.timing.clocks import Clock
@@ -232,13 +230,6 @@ class Context:
     def slicer(self) -> TimeSlicer:
         """Lets a handler process a large request without blocking the event loop."""
         return self.node.slicer
-
-    def require_feature(self, feature: Feature) -> None:
-        """Raise UnsupportedVersion if the cluster's feature level is too low, as in a rolling upgrade."""
-        if not self.node.image.supports(feature):
-            text = f"{feature.label} need feature level {feature.level}: upgrade all nodes, and unset feature.level.max"
-            self.connection.report(text)
-            raise UnsupportedVersion(text)
 
     def only_broker(self) -> NodeAddress | None:
         """The one broker that a gateway's client sees in place of the nodes; None for other clients."""

@@ -24,7 +24,6 @@ from walrusmq.protocol.errors import (
     MismatchedEndpointType,
     UnsupportedEndpointType,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.clients import NO_NODE, ClientQuery
 from walrusmq.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
@@ -77,12 +76,10 @@ def _explain_settings(request: DescribeClusterRequest, response: DescribeCluster
 async def _with_clients(
     query: ClientQuery, response: DescribeClusterResponse, context: Context
 ) -> DescribeClusterResponse:
-    from walrusmq.broker.handlers.cluster_view.client_reports import can_report, client_report
+    from walrusmq.broker.handlers.cluster_view.client_reports import client_report
     from walrusmq.consensus.transport.errors import TransportError
 
     try:
-        if not can_report(context.node, query.node_id):
-            context.require_feature(Feature.CLIENT_LISTS)
         response.clients = await client_report(context.node, query, _user(context))
     except (KafkaError, TransportError) as error:
         response.error_code = error.code if isinstance(error, KafkaError) else ErrorCode.BROKER_NOT_AVAILABLE

@@ -13,10 +13,7 @@ from walrusmq.protocol.errors import (
     CoordinatorNotAvailable,
     InvalidRequest,
     KafkaError,
-    TransactionalIdAuthorizationFailed,
-    UnsupportedVersion,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
 FIRST_VERSION_WITH_SEVERAL = 4
@@ -24,9 +21,6 @@ GROUP = 0
 TRANSACTION = 1
 RESOURCE_TYPES = {GROUP: ResourceType.GROUP, TRANSACTION: ResourceType.TRANSACTIONAL_ID}
 NOBODY = -1
-#: librdkafka uses this version. It fails with our error message only for an authorization error. After any other error
-#: it retries until it times out, and never says why.
-LIBRDKAFKAS_VERSION = 2
 
 
 @handles(FindCoordinatorRequest, needs=in_handler("DESCRIBE on each group or transactional id"))
@@ -50,7 +44,7 @@ async def _find(key: str, key_type: int, context: Context) -> Coordinator:
     try:
         if key_type in RESOURCE_TYPES:
             context.access.require(DESCRIBE, RESOURCE_TYPES[key_type], key)
-        _check_type(key_type, context)
+        _check_type(key_type)
 
         topic = OFFSETS_TOPIC if key_type == GROUP else TRANSACTIONS_TOPIC
         await node.failovers.wait_for(state_partition(node.image, topic, key))
@@ -69,13 +63,6 @@ async def _find(key: str, key_type: int, context: Context) -> Coordinator:
     return Coordinator(key=key, node_id=address.node_id, host=address.host, port=address.port, error_message="")
 
 
-def _check_type(key_type: int, context: Context) -> None:
-    if key_type == TRANSACTION:
-        try:
-            context.require_feature(Feature.TRANSACTIONS)
-        except UnsupportedVersion as error:
-            if context.api_version == LIBRDKAFKAS_VERSION:
-                raise TransactionalIdAuthorizationFailed(str(error)) from None
-            raise
-    elif key_type != GROUP:
+def _check_type(key_type: int) -> None:
+    if key_type not in (GROUP, TRANSACTION):
         raise InvalidRequest(f"unknown coordinator type {key_type}")

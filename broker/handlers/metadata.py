@@ -42,7 +42,6 @@ from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.server.handling import EncodedResponse, handles
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, TopicAlreadyExists
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.create_topics import CreatableTopic
 from walrusmq.protocol.messages.metadata import (
     MetadataRequest,
@@ -375,8 +374,6 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
         if name not in names:
             continue
         try:
-            if name == TRANSACTIONS_TOPIC:
-                context.require_feature(Feature.TRANSACTIONS)
             coordinator = node.groups() if name == OFFSETS_TOPIC else node.transactions()
             await coordinator.leader_for(name)
         except KafkaError:  # the client asks again

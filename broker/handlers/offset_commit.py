@@ -35,7 +35,6 @@ from walrusmq.protocol.errors import (
     UnsupportedVersion,
     error_for,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -199,7 +198,6 @@ async def _reset_live(
         check_parts()
 
     try:
-        context.require_feature(Feature.LIVE_RESETS)
         check_parts()
         await check_live_reset(shards, context.slicer, group_id)
         if accepted:

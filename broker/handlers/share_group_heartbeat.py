@@ -10,7 +10,6 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 
 
@@ -20,7 +19,6 @@ async def share_group_heartbeat(request: ShareGroupHeartbeatRequest, context: Co
     coordinator = context.node.groups()
     client_host = f"/{context.connection.client_host}"
     try:
-        context.require_feature(Feature.SHARE_GROUPS)
         check_heartbeat(request)
         async for name in context.slicer.each(request.subscribed_topic_names or ()):
             context.access.require(DESCRIBE, TOPIC, name)

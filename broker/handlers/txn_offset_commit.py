@@ -13,7 +13,6 @@ from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, InvalidGroupId, KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
@@ -66,7 +65,6 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[AcceptedOffset
 
     The member is checked only after the wait for the ticket, so that no rebalance can come between check and write.
     """
-    context.require_feature(Feature.TRANSACTIONS)
     if not request.group_id:
         raise InvalidGroupId("a group's id can't be empty")
 

@@ -11,7 +11,6 @@ from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER_ACTION, on_clus
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,
@@ -43,7 +42,6 @@ async def write_txn_markers(request: WriteTxnMarkersRequest, context: Context) -
 async def _abort(marker: WritableTxnMarker, topic: str, index: int, context: Context) -> ErrorCode:
     node = context.node
     try:
-        context.require_feature(Feature.TRANSACTIONS)
         partition = node.led.find(topic, index, NO_EPOCH)
         if marker.transaction_result:
             raise InvalidRequest("only its producer can commit a transaction")

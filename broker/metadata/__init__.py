@@ -12,7 +12,7 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
   ``refusals``. ``transaction_facts`` handles transactions that span segments, and ``tails`` the uploaded pieces of
   open segments.
 - Planning commands: ``topics``, ``topic_ids``, ``config_changes``, ``producer_ids``, ``feature_levels``, and ``floors``
-  (after a restore).
+  (after a restore). ``features`` lists what depends on the feature level.
 - ``members`` and ``holders`` count replicas. Subscribers get ``changes``.
 - ``chain_summary`` has the totals of a chain. ``offset_gaps`` finds the offsets that lie in no segment.
 - The nodes' ``profiles`` decide the ``cluster_values`` of settings. ``capabilities`` compares them for a new node.

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import ChangeAcls, change_acls
 from walrusmq.broker.metadata.capabilities import check_protections, missing_to_lead, release_capable_nodes
-from walrusmq.broker.metadata.cluster_values import statements_of, with_oldest_members
+from walrusmq.broker.metadata.cluster_values import statements_of
 from walrusmq.broker.metadata.command_checks import (
     FIRST_EPOCH,
     HIGHEST_FIRST_EPOCH,
@@ -44,6 +44,7 @@ from walrusmq.broker.metadata.commands import (
     UnregisterNode,
 )
 from walrusmq.broker.metadata.contenders import follow_members, update_contenders
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
@@ -58,6 +59,7 @@ from walrusmq.broker.metadata.refusals import (
 from walrusmq.broker.metadata.segment_appliers import SEGMENT_APPLIERS
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, advance_claim
 from walrusmq.broker.metadata.users import USER_APPLIERS
+from walrusmq.broker.migrations import level_steps
 from walrusmq.protocol.errors import (
     InvalidPartitions,
     InvalidReplicaAssignment,
@@ -67,13 +69,10 @@ from walrusmq.protocol.errors import (
     TopicAlreadyExists,
     UnknownTopicOrPartition,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment
 
-OFFSETS_TOPIC = "__consumer_offsets"
-TRANSACTIONS_TOPIC = "__transaction_state"
 FIRST_SEGMENT_ID = 1
 MAX_GROUPS_WITH_CONFIGS = 10_000
 MAX_METRICS_SUBSCRIPTIONS = 100
@@ -400,24 +399,7 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
             f"{command.level}"
         )
 
-    if image.feature_level < Feature.EXPLICIT_EPOCHS.level <= command.level:
-        # At level 1, nodes may disagree about leader epochs. A common floor makes them agree from the next epoch on.
-        for topic in image.topics.values():
-            topic.epoch_floor = min(index, HIGHEST_FIRST_EPOCH)
-
-    if image.feature_level < Feature.REPLICATION.level <= command.level and OFFSETS_TOPIC in image.topics_by_name:
-        for partition in image.topics_by_name[OFFSETS_TOPIC].partitions:
-            partition.copies = AUTO_REPLICAS
-
-    if image.feature_level < Feature.BALANCED_PLACEMENT.level <= command.level:
-        # The coordinators' partitions were balanced at lower levels too, whoever had assigned them.
-        for name in image.topics_by_name.keys() & {OFFSETS_TOPIC, TRANSACTIONS_TOPIC}:
-            for partition in image.topics_by_name[name].partitions:
-                partition.is_automatic = True
-
-    if image.feature_level < Feature.EDITED_SETTINGS.level <= command.level:
-        image.cluster_values = with_oldest_members(image.cluster_values, statements_of(image.nodes))
-
+    level_steps.convert(image, index, command.level)
     image.feature_level = command.level
     update_contenders(image)
 

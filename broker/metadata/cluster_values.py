@@ -5,18 +5,19 @@ These rules are part of applying commands, so they must never change. None stand
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.profiles import StatedValue
 from walrusmq.broker.settings.scopes import keeps_as_much
-from walrusmq.protocol.features import Feature
 
 Values = dict[str, StatedValue]
 """By the setting's name."""
 Statements = dict[int, Values | None]
 """What each member states, dead or live, the oldest first. None if the image has no profile of it yet."""
+Rule = Callable[[str, StatedValue | None, Statements, Statements], StatedValue | None]
+"""Gets a setting's name, its value, and the statements before and after a change. Returns the new value."""
 
 
 class _Edit(NamedTuple):
@@ -34,9 +35,8 @@ def statements_of(nodes: Mapping[int, NodeImage]) -> Statements:
     }
 
 
-def next_values(values: Values, before: Statements, after: Statements, feature_level: int) -> Values:
+def next_values(values: Values, before: Statements, after: Statements, rule: Rule) -> Values:
     """The cluster's values after one member has joined, left, or stated something else."""
-    rule = _by_edit if feature_level >= Feature.EDITED_SETTINGS.level else _by_agreement
     names = set(values).union(*(stated or () for stated in after.values()))
 
     decided = {}
@@ -44,12 +44,6 @@ def next_values(values: Values, before: Statements, after: Statements, feature_l
         value = _with_first_profile(name, values.get(name), before, after)
         decided[name] = rule(name, value, before, after)
     return {name: value for name, value in decided.items() if value is not None}
-
-
-def with_oldest_members(values: Values, statements: Statements) -> Values:
-    """The values once edits count. Edits of the oldest member that delete nothing, and were ignored, now apply."""
-    oldest = next(iter(statements.values()), None) or {}
-    return values | {name: value for name, value in oldest.items() if not value.keeps}
 
 
 def keeps_all_of(value: StatedValue | None, other: StatedValue | None) -> bool:
@@ -68,10 +62,10 @@ def _with_first_profile(
     return value
 
 
-def _by_edit(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
-    """The rule from `Feature.EDITED_SETTINGS` on: only an edit lets a value keep less."""
-    old = _stated_values(name, before)
-    new = _stated_values(name, after)
+def by_edit(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
+    """The `Rule`: only an edit lets a value keep less."""
+    old = stated_values(name, before)
+    new = stated_values(name, after)
     edit = _find_edit(name, before, after)
 
     if new and not new[0].keeps:
@@ -83,9 +77,9 @@ def _by_edit(name: str, value: StatedValue | None, before: Statements, after: St
     if edit is not None:
         was_in_effect = edit.old is not None and _meaning(edit.old) == _meaning(value)
         keeping_most = [each for each in new if all(keeps_all_of(each, other) for other in new)]
-        if keeping_most and (was_in_effect or _agreed_meaning(new, len(after)) is not None):
+        if keeping_most and (was_in_effect or agreed_meaning(new, len(after)) is not None):
             return keeping_most[0]
-    return _never_less(value, old, new)
+    return never_less(value, old, new)
 
 
 def _find_edit(name: str, before: Statements, after: Statements) -> _Edit | None:
@@ -98,17 +92,8 @@ def _find_edit(name: str, before: Statements, after: Statements) -> _Edit | None
     return None
 
 
-def _by_agreement(name: str, value: StatedValue | None, before: Statements, after: Statements) -> StatedValue | None:
-    """The rule before `Feature.EDITED_SETTINGS`: a value applies when all members come to state it."""
-    old = _stated_values(name, before)
-    new = _stated_values(name, after)
-    agreed = _agreed_meaning(new, len(after))
-    if agreed is not None and agreed != _agreed_meaning(old, len(before)):
-        return new[0]
-    return _never_less(value, old, new)
-
-
-def _never_less(value: StatedValue | None, old: list[StatedValue], new: list[StatedValue]) -> StatedValue | None:
+def never_less(value: StatedValue | None, old: list[StatedValue], new: list[StatedValue]) -> StatedValue | None:
+    """The value after the members' statements have changed from ``old`` to ``new``, if none of them is an edit."""
     if old and not new and keeps_all_of(None, value):
         return None
 
@@ -139,11 +124,12 @@ def _after_upgrade(
     return StatedValue(name=either.name, text="", keeps=keeps, default_keeps=either.default_keeps)
 
 
-def _stated_values(name: str, statements: Statements) -> list[StatedValue]:
+def stated_values(name: str, statements: Statements) -> list[StatedValue]:
+    """What the members state for one setting, the oldest first."""
     return [stated[name] for stated in statements.values() if stated is not None and name in stated]
 
 
-def _agreed_meaning(values: Sequence[StatedValue], member_count: int) -> object:
+def agreed_meaning(values: Sequence[StatedValue], member_count: int) -> object:
     """What all members state, however they spell it. None if they don't agree."""
     meanings = set(map(_meaning, values))
     return meanings.pop() if len(values) == member_count and len(meanings) == 1 else None

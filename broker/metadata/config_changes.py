@@ -27,7 +27,6 @@ from walrusmq.broker.settings.node_settings import Settings, find_setting
 from walrusmq.broker.settings.topic_configs import check_together, find_topic_config, inherited_text, validate
 from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolation
-from walrusmq.protocol.features import Feature
 
 POLICY = "cleanup.policy"
 
@@ -96,10 +95,6 @@ class ConfigPlanner:
         """Validate the changes to a group or a metrics subscription, and return the new values."""
         if not 0 < len(alteration.resource_name) <= MAX_GROUP_ID_LENGTH:
             raise InvalidRequest(f"The name of a {what} must have 1 to {MAX_GROUP_ID_LENGTH} characters.")
-        if not self._image.supports(Feature.GROUP_CONFIGS):
-            raise InvalidRequest(
-                f"Configs of a {what} need feature level {Feature.GROUP_CONFIGS.level}: upgrade all nodes first."
-            )
 
         values: dict[str, str | None] = {}
         for change in alteration.changes:

@@ -6,10 +6,11 @@ setting at run time drops a contender. These rules are part of applying commands
 
 from __future__ import annotations
 
-from walrusmq.broker.metadata.cluster_values import Statements, next_values, statements_of
+from walrusmq.broker.metadata.cluster_values import Statements, Values, by_edit, next_values, statements_of
 from walrusmq.broker.metadata.commands import ALL_NODES, SetConfigs
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_state import ImageState
-from walrusmq.protocol.features import Feature
+from walrusmq.broker.migrations.agreed_values import by_agreement
 
 SHARED = None
 """As a contender: the run-time value for all nodes, or else the cluster's value, or else the default."""
@@ -19,9 +20,14 @@ _DRAINING = "node.draining"
 
 def follow_members(image: ImageState, before: Statements) -> None:
     """Update the cluster's values and the contenders, after a member has joined, left or returned."""
-    after = statements_of(image.nodes)
-    image.cluster_values = next_values(image.cluster_values, before, after, image.feature_level)
+    image.cluster_values = values_after(image, before, statements_of(image.nodes))
     update_contenders(image)
+
+
+def values_after(image: ImageState, before: Statements, after: Statements) -> Values:
+    """The cluster's values after such a change."""
+    rule = by_edit if image.supports(Feature.EDITED_SETTINGS) else by_agreement
+    return next_values(image.cluster_values, before, after, rule)
 
 
 def update_contenders(image: ImageState, edit: SetConfigs | None = None) -> None:

@@ -11,18 +11,16 @@ import logging
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     FEATURE_LEVEL,
-    CommandListener,
-    EndSession,
     RegisterNode,
     RemoveNode,
     SetFeatureLevel,
     UnregisterNode,
 )
+from walrusmq.broker.metadata.features import LOWEST_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import end_task, start_task
 
 logger = logging.getLogger("walrusmq.metadata")
@@ -33,32 +31,6 @@ RETRY_S = 1.0
 def highest_level(held_at: int | None) -> int:
     """The highest level that a node offers when it registers, given its ``feature.level.max``."""
     return FEATURE_LEVEL if held_at is None else min(held_at, FEATURE_LEVEL)
-
-
-async def raise_level_past_dead_nodes(image: ClusterImage, proposer: Proposer) -> None:
-    """Raise the level as far as the live nodes support. Dead nodes must then upgrade to return. Raises KafkaError.
-
-    Old levels have no command for this. So each dead node is registered with the higher level, and declared dead again.
-    """
-    level = min([FEATURE_LEVEL, *(node.highest_feature_level for node in image.live_nodes)])
-    for node_id in list(image.nodes):
-        node = image.nodes.get(node_id)
-        if node is None or node.is_live or node.highest_feature_level >= level:
-            continue
-
-        listeners = [CommandListener(name=name, host=host, port=port) for name, (host, port) in node.listeners.items()]
-        incarnation = await proposer.propose(
-            RegisterNode(
-                node_id=node_id,
-                rack=node.rack,
-                listeners=listeners,
-                software_version=node.software_version,
-                highest_feature_level=level,
-            )
-        )
-        await proposer.propose(EndSession(node_id=node_id, incarnation=incarnation))
-
-    await proposer.propose(SetFeatureLevel(level=level))
 
 
 class FeatureLevels:
@@ -83,7 +55,7 @@ class FeatureLevels:
     @property
     def _wanted(self) -> int | None:
         level = min(self._image.common_feature_level, FEATURE_LEVEL)
-        return level if level > self._image.feature_level else None
+        return level if level > self._image.feature_level and level >= LOWEST_LEVEL else None
 
     def _follow(self, change: MetadataChange) -> None:
         if isinstance(change.command, RegisterNode | UnregisterNode | RemoveNode):
@@ -101,8 +73,6 @@ class FeatureLevels:
     async def _raise(self, profile: NodeProfile | None = None) -> None:
         if (level := self._wanted) is None:
             return
-        if level < Feature.CLUSTER_SETTINGS.level:
-            profile = None
 
         try:
             await self._proposer.propose(SetFeatureLevel(level=level, profile=profile))

@@ -13,6 +13,7 @@ from walrusmq.broker.metadata.commands import (
     FIRST_FEATURE_LEVEL,
     Loss,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.pending_balance import PendingBalance
@@ -24,7 +25,6 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
-from walrusmq.protocol.features import Feature
 
 TopicKey = str | bytes
 """A topic's name, or its id."""

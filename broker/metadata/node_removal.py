@@ -12,13 +12,13 @@ from walrusmq.broker.metadata.cluster_values import statements_of
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.contenders import follow_members
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import DISTRUSTED, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
 from walrusmq.broker.metadata.tails import cut_to_tails, stored_of
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import PolicyViolation
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 

@@ -17,7 +17,6 @@ from walrusmq.broker.metadata.transaction_facts import is_too_long_to_batch
 from walrusmq.broker.pacing.batcher import Batcher
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.work.tasks import start_task
 
@@ -69,7 +68,7 @@ class Proposer:
 
     async def propose_batched(self, command: Command) -> Any:
         """Like `propose`, for the types in `BATCHED`. Concurrent commands share a log entry, and may be reordered."""
-        if not self._image.supports(Feature.REPLICATION) or self.log.is_alone or is_too_long_to_batch(command):
+        if self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)
 
         with self.shares.admit_proposal(command, BATCHED_BYTES):

@@ -29,6 +29,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image_parts import Cleaned, HoldersChanged, PartitionImage, RolledOver, with_log_of
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import (
@@ -44,7 +45,6 @@ from walrusmq.protocol.errors import (
     InvalidRequest,
     OffsetOutOfRange,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, merge_pieces, place_of
 

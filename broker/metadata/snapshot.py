@@ -28,7 +28,6 @@ from walrusmq.broker.metadata.transaction_facts import image_aborts, image_trans
 from walrusmq.broker.metadata.users import SavedUser, Users, loaded_users, saved_users
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int16, Int32, Int64, Records, String, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
@@ -38,16 +37,13 @@ from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment
 SNAPSHOT_VERSION = 8
 """Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, replicas;
 7, transactions, security and the object store; 8, what feature level 6 needs. Later levels add only tagged fields."""
-LEVEL_5_VERSION = 7
-LEVEL_3_VERSION = 6
-LEVEL_2_VERSION = 5
 LEVEL_1_VERSION = 4
-ZERO_EPOCHS_VERSION = 3
-"""The newest versions that the two releases of feature level 1 can read. See `ClusterImage.has_zero_epochs`."""
+"""The version that 0.2.0 wrote, and that 0.1.0 didn't. See `ClusterImage.has_zero_epochs`."""
 BLOCKS_VERSION = 8
 SEGMENTS_PER_BLOCK = 250
 """Encoding or decoding a block takes about a millisecond."""
 _PREFIX = struct.Struct(">h")
+_BEGINNING = struct.Struct(">hqh")
 
 
 class UnreadableSnapshot(Exception):
@@ -265,9 +261,9 @@ class DecodedImage(NamedTuple):
 
 
 def encode_image(image: ImageState) -> Steps[bytes]:
-    """Write an image that doesn't change meanwhile, in a version that every node of its feature level can read."""
+    """Write an image that doesn't change meanwhile."""
     saved = yield from _saved_image(image)
-    return (yield from _encode(saved, _version_for(image)))
+    return (yield from _encode(saved))
 
 
 def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
@@ -277,7 +273,7 @@ def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
         for index, partition in enumerate(topic.partitions):
             topic.partitions[index] = replace(partition, sealed=partition.sealed[:])
             yield
-    return _encode(saved, _version_for(image))
+    return _encode(saved)
 
 
 def _saved_image(image: ImageState) -> Steps[SavedImage]:
@@ -331,16 +327,15 @@ def _saved_image(image: ImageState) -> Steps[SavedImage]:
     )
 
 
-def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
-    if version >= BLOCKS_VERSION:
-        segments = chain.from_iterable(partition.sealed for topic in saved.topics for partition in topic.partitions)
-        while some := list(islice(segments, SEGMENTS_PER_BLOCK)):
-            saved.blocks.append(_pack_segments(some, version))
-            yield
+def _encode(saved: SavedImage) -> Steps[bytes]:
+    segments = chain.from_iterable(partition.sealed for topic in saved.topics for partition in topic.partitions)
+    while some := list(islice(segments, SEGMENTS_PER_BLOCK)):
+        saved.blocks.append(_pack_segments(some))
+        yield
 
     encoded = io.BytesIO()
-    parts = [_PREFIX.pack(version)]
-    for _ in codec(SavedImage, version).encode_in_steps(saved, parts):
+    parts = [_PREFIX.pack(SNAPSHOT_VERSION)]
+    for _ in codec(SavedImage, SNAPSHOT_VERSION).encode_in_steps(saved, parts):
         encoded.writelines(parts)
         parts.clear()
         yield
@@ -348,10 +343,10 @@ def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
     return encoded.getvalue()  # unlike a join, this copies nothing
 
 
-def _pack_segments(segments: list[SavedSealedSegment], version: int) -> bytes:
+def _pack_segments(segments: list[SavedSealedSegment]) -> bytes:
     import lz4.block
 
-    return bytes(lz4.block.compress(codec(SavedBlock, version).encode(SavedBlock(sealed=segments))))
+    return bytes(lz4.block.compress(codec(SavedBlock, SNAPSHOT_VERSION).encode(SavedBlock(sealed=segments))))
 
 
 def _unpack_segments(blocks: list[bytes], version: int) -> Iterator[SavedSealedSegment]:
@@ -364,13 +359,9 @@ def _unpack_segments(blocks: list[bytes], version: int) -> Iterator[SavedSealedS
             raise UnreadableSnapshot(f"the snapshot of the cluster image has a malformed block: {error}") from error
 
 
-def _version_for(image: ImageState) -> int:
-    if not image.supports(Feature.EXPLICIT_EPOCHS):
-        return ZERO_EPOCHS_VERSION if image.has_zero_epochs else LEVEL_1_VERSION
-    if image.supports(Feature.TAILS):
-        return SNAPSHOT_VERSION
-    older = {Feature.EXPLICIT_EPOCHS.level: LEVEL_2_VERSION, Feature.REPLICATION.level: LEVEL_3_VERSION}
-    return older.get(image.feature_level, LEVEL_5_VERSION)
+def level_in(snapshot: bytes) -> int:
+    """The feature level of an image, without reading the rest. Every version begins with the same fields."""
+    return int(_BEGINNING.unpack_from(snapshot)[2]) if len(snapshot) >= _BEGINNING.size else 0
 
 
 def decode_image(snapshot: bytes) -> Steps[DecodedImage]:

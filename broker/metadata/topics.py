@@ -6,12 +6,11 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata import appliers
 from walrusmq.broker.metadata.commands import AUTO_REPLICAS, CreateTopic
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import possible_replicas, usual_min_insync
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
 from walrusmq.broker.settings.topic_configs import COMPACT, describe
-from walrusmq.broker.settings.topic_defaults import PROTECTION
 from walrusmq.protocol import mirrors
 from walrusmq.protocol.errors import (
     InvalidConfig,
@@ -20,7 +19,6 @@ from walrusmq.protocol.errors import (
     PolicyViolation,
     UnknownTopicOrPartition,
 )
-from walrusmq.protocol.features import Feature
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, TopicImage
@@ -41,17 +39,12 @@ DEFAULT_COUNT = -1
 #: Kafka's name for its metadata log: no topic may have it, since tools treat it specially.
 METADATA_LOG_NAME = "__cluster_metadata"
 #: The topics that coordinators keep their state in. Coordinators create them, with their own partition counts.
-OFFSETS_TOPIC = appliers.OFFSETS_TOPIC
-TRANSACTIONS_TOPIC = appliers.TRANSACTIONS_TOPIC
+OFFSETS_TOPIC = "__consumer_offsets"
+TRANSACTIONS_TOPIC = "__transaction_state"
 # The schema registry's topic. With the built-in registry off, it is an ordinary topic for an external registry.
 SCHEMAS_TOPIC = "_schemas"
 #: The configs that can be set only once all nodes have a feature.
-NEWER_CONFIGS = {
-    PROTECTION: Feature.TOPIC_PROTECTION,
-    "topic.deletion.protection": Feature.TOPIC_PROTECTION,
-    "offsets.retention.minutes": Feature.CLUSTER_SETTINGS,
-    **dict.fromkeys(mirrors.CONFIGS, Feature.MIRRORS),
-}
+NEWER_CONFIGS = dict.fromkeys(mirrors.CONFIGS, Feature.MIRRORS)
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
 DEFAULT_FACTOR = "default.replication.factor"
 OFFSETS_FACTOR = "offsets.topic.replication.factor"
@@ -100,7 +93,7 @@ def describe_topic_configs(
 
 def cluster_defaults(image: ClusterImage, settings: Settings) -> dict[str, int]:
     """The effective values of the replication settings while they are unset."""
-    factor = possible_replicas(image, AUTO_REPLICAS) if image.supports(Feature.REPLICATION) else 1
+    factor = possible_replicas(image, AUTO_REPLICAS)
     of_new_topics = possible_replicas(image, default_replicas(settings, DEFAULT_FACTOR) or factor)
     return {DEFAULT_FACTOR: factor, OFFSETS_FACTOR: factor, "min.insync.replicas": usual_min_insync(of_new_topics)}
 

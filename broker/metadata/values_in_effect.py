@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.metadata.cluster_values import Statements, keeps_all_of, next_values, statements_of
+from walrusmq.broker.metadata.cluster_values import Statements, keeps_all_of, statements_of
 from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
-from walrusmq.broker.metadata.contenders import SHARED
+from walrusmq.broker.metadata.contenders import SHARED, values_after
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, SETTINGS
 from walrusmq.broker.settings.scopes import keeps_as_much
 from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS
@@ -82,11 +82,11 @@ def run_time_texts(image: ImageState, node_id: int) -> dict[str, str]:
 def pins_before_removal(image: ImageState, node_id: int) -> Iterator[SetConfigs]:
     """Yield commands that set those values at run time without which a node's removal could delete records.
 
-    The rule before `Feature.EDITED_SETTINGS` can take a removal for an agreement. Both rules drop `APPEND_TIME`.
+    A removal drops `APPEND_TIME`. In ``node recover`` at feature level 9, it can also look like an agreement.
     """
     before = statements_of(image.nodes)
     after = {other: stated for other, stated in before.items() if other != node_id}
-    values = next_values(image.cluster_values, before, after, image.feature_level)
+    values = values_after(image, before, after)
 
     lowered = [
         name

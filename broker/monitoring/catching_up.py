@@ -18,7 +18,6 @@ from walrusmq.broker.metadata.members import possible_replicas
 from walrusmq.broker.placement.holders import placement_key, wanted_holders
 from walrusmq.broker.placement.layout import draw_of, layout_of
 from walrusmq.broker.placement.members import members_without_move
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.work.tasks import Tasks
@@ -150,7 +149,7 @@ class CatchingUp:
     def start(self) -> None:
         """Call this just before the node serves. A one-node cluster has nothing to wait for."""
         image = self._node.image
-        if len(image.nodes) > 1 and image.supports(Feature.REPLICATION) and image.topics:
+        if len(image.nodes) > 1 and image.topics:
             self.waits_for = [CHECKING]
             self._tasks.run(self._watch(), "waiting for this node's replicas")
 

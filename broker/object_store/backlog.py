@@ -23,7 +23,6 @@ from walrusmq.broker.object_store.tails import usable_tails
 from walrusmq.broker.object_store.waiting import UploadLag
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason
 
@@ -95,7 +94,7 @@ class Backlog:
 
     @property
     def _tails_ms(self) -> int:
-        return self._parts.settings.store_tails_ms if self._image.supports(Feature.TAILS) else 0
+        return self._parts.settings.store_tails_ms
 
     @property
     def _seal_ms(self) -> int:

@@ -17,7 +17,6 @@ from walrusmq.broker.object_store.bucket import Bucket, BucketMissing, ObjectMis
 from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name, trial_key
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.text.shell_commands import backticked, quote
 from walrusmq.runtime.work.tasks import SharedWork, all_of
@@ -94,8 +93,7 @@ class Claim:
         """Like `check`, but also move to a new folder if a clone has taken over this folder."""
         await self.check()
         folder = await self.folder()
-        # Without `Feature.STORE_TURNS`, `confirm` takes no turn. If the level has risen since, take one now.
-        if self._turns.is_exclusive is None and self._image.supports(Feature.STORE_TURNS):
+        if self._turns.is_exclusive is None:  # this node has taken no turn yet
             folder = await self.confirm(self._image.applied_index)
         try:
             await self._turns.verify(folder)
@@ -182,10 +180,6 @@ class Claim:
 
     async def _check(self) -> str:
         image = self._image
-        if not image.supports(Feature.OBJECT_STORE):
-            raise Rejected(
-                f"it needs feature level {Feature.OBJECT_STORE.level}, and the cluster is at {image.feature_level}"
-            )
         try:
             while not ((folder := image.store.folder) and await self._has_label(folder)):
                 if folder:
@@ -251,7 +245,7 @@ class Claim:
         image = self._image
         me = self._parts.me.node_id
         others = {node.id for node in image.live_nodes} - {me}
-        if others and image.supports(Feature.STORE_TURNS) and me not in image.store_lineage.missed_by:
+        if others and me not in image.store_lineage.missed_by:
             await self._parts.proposer.propose(MissFolder(node_id=me))
         return others <= set(image.store_lineage.missed_by)
 

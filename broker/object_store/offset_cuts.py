@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterator, Set
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.object_store.turns import random_name
 from walrusmq.broker.repair.segment_names import SegmentName
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.store_records import StoreRecordsRequest, StoreRecordsResponse
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.timing.time_slicer import Steps

@@ -34,7 +34,6 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image_parts import HoldersChanged, RolledOver
 from walrusmq.broker.metadata.store_claim import ClaimStore
 from walrusmq.broker.repair.segment_names import SegmentName
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
@@ -178,8 +177,6 @@ class Rewrites:
                 progress.due_s = -inf
 
     def _next_due_s(self) -> float:
-        if not self._image.supports(Feature.DEFERRED_UPLOADS):
-            return -inf
         deferral_ms = min(self._parts.settings.remote_snapshot_interval_ms or inf, LONGEST_DEFERRAL_MS)
         return self._clock.monotonic() + deferral_ms / 1000
 

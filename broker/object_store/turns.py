@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.store_claim import MAX_INDEX_DIGITS, BeginTurn, ClaimStore
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
-from walrusmq.protocol.features import Feature
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -84,11 +83,8 @@ class Turns:
 
     async def begin(self, folder: str) -> None:
         """Write the next turn, which fences older clones. Raises OtherWriter if a clone wrote it first."""
-        image = self._image
         turn = self._image.store_lineage.turn + 1
         await self.verify(folder)
-        if not image.supports(Feature.STORE_TURNS):
-            return
 
         await self._parts.proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
         old = await self.verify(folder)

@@ -25,7 +25,7 @@ import logging
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.consensus.transport.errors import NotSent, RequestTooLarge, TransportError
 from walrusmq.protocol.errors import (
@@ -38,7 +38,6 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
     error_for,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOrigin,
     BatchOutcome,
@@ -95,7 +94,6 @@ MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_
 UNKNOWN_OUTCOMES = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
 """Errors for a batch that a failover may keep or drop."""
 
-WirePart = TypeVar("WirePart", HandOverBatchesRequest, PartitionBatches)
 Key = tuple[bytes, int]
 """Topic id and partition."""
 Outcome = Appended | KafkaError
@@ -349,9 +347,7 @@ class BatchForwarder:
         """
         queue = part.queue
         senders = frozenset([batch.sender for batch in part.batches])
-        may_join = self._image.supports(Feature.BATCHED_FORWARDING) and (
-            not queue.in_flight or queue.in_flight[-1].is_sent
-        )
+        may_join = not queue.in_flight or queue.in_flight[-1].is_sent
         request = load.unsent.get(senders)
         if request is None or not may_join or not request.has_room_for(part):
             request = load.unsent[senders] = _Request()
@@ -391,8 +387,9 @@ class BatchForwarder:
             part.queue.is_connected = True
 
         self.requests[leader] += 1
+        request = HandOverBatchesRequest(partitions=[_build_part(part) for part in parts])
         try:
-            response: HandOverBatchesResponse = await self._send_request(leader, _request_for(parts), TIMEOUT_MS)
+            response: HandOverBatchesResponse = await self._send_request(leader, request, TIMEOUT_MS)
         except RequestTooLarge as reason:
             error: KafkaError = MessageTooLarge(f"the batch can't be forwarded to node {leader}: {reason}")
         except NotSent as reason:
@@ -523,16 +520,9 @@ def _place_in_sequence(batch: QueuedBatch) -> tuple[tuple[int, int, int], int] |
     return (batch.sender, header.producer_id, header.producer_epoch), header.base_sequence
 
 
-def _request_for(parts: list[_Part]) -> HandOverBatchesRequest:
-    """Build a request. A single part goes in the top-level fields, which nodes of any feature level can read."""
-    if len(parts) == 1:
-        return _build_part(HandOverBatchesRequest, parts[0])
-    return HandOverBatchesRequest(partitions=[_build_part(PartitionBatches, part) for part in parts])
-
-
-def _build_part(kind: type[WirePart], part: _Part) -> WirePart:
+def _build_part(part: _Part) -> PartitionBatches:
     queue = part.queue
-    return kind(
+    return PartitionBatches(
         topic_id=queue.key[0],
         partition=queue.key[1],
         applied_index=queue.applied_index,

@@ -10,12 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from walrusmq.broker.metadata.commands import AllocateProducerIds, Command
+from walrusmq.broker.metadata.commands import Command
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.proposer import propose_with_retries
@@ -25,9 +24,8 @@ from walrusmq.broker.metadata.transaction_facts import compaction_command
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.doubts import put_in_doubt, report_doubts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
+from walrusmq.broker.partitions.rollovers import RETRY_S, rollover_command
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.tasks import all_of
 from walrusmq.segments.log.partition_folder import LOG
@@ -43,11 +41,6 @@ MAX_FAILURES = 20
 """How many times a metadata command is tried before giving up. It can fail during an election, for example."""
 PARTITIONS_AT_ONCE = 50
 """How many partitions are handled together, so that their commands share a sync of the metadata log."""
-SKIPPED_PRODUCER_IDS = 2**30
-"""If the cluster doesn't support floors yet, a restore skips this many producer ids, or randomly up to twice that.
-
-The random part keeps two restores of one backup from giving out the same ids.
-"""
 MOVE_ADVICE = (
     ". A folder that is only moved keeps its offsets if you run `walrusmq node recover --moved` on it, between a clean "
     "stop and its next start: see docs/guides/clusters.md"
@@ -67,8 +60,6 @@ class StartupRepair:
         """The partitions that must skip offsets. A check that fails halfway may have removed the evidence for that."""
         self._is_whole_copy = False
         """Whether the folder was only moved or restored. Its coordinators then still owe all missing markers."""
-        self.lacks_floors = False
-        """Whether `raise_floors_later` must be run, because some node doesn't support floors yet."""
 
     async def run(self, verdict: FolderVerdict, led: LedPartitions) -> None:
         """Check each partition that this node leads.
@@ -126,28 +117,11 @@ class StartupRepair:
 
         await store.background.run(partial(set_aside_later_logs, firsts))
 
-    async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
-        """Wait until all nodes support floors. Then raise them, and begin new leader epochs. Raises KafkaError."""
-        await self._parts.proposer.log.wait_until(lambda: self._image.supports(Feature.EXPLICIT_EPOCHS), None)
-        await self._raise_floors()
-        for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
-            partitions = [partition for topic, index in some if (partition := led.get(topic.id, index)) is not None]
-            if partitions:
-                await asyncio.wait([rollovers.begin(partition, RolloverReason.RECOVERY) for partition in partitions])
-
     async def _raise_floors(self) -> None:
-        me = self._me
-        self.lacks_floors = not self._image.supports(Feature.EXPLICIT_EPOCHS)
-        if self.lacks_floors:
-            count = SKIPPED_PRODUCER_IDS + random.SystemRandom().randrange(SKIPPED_PRODUCER_IDS)
-            command = AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)
-            await self._propose(lambda: command)
-            return
-
         now_ms = self._clock.now_ms()
         # A restored node becomes the controller only if most voters were restored. Otherwise the original cluster is
         # still running, and keeps its folder in the object store.
-        keeps_folder = self._parts.proposer.log.leader != me.node_id
+        keeps_folder = self._parts.proposer.log.leader != self._me.node_id
         await self._propose(lambda: floors_beyond(self._image, now_ms, keeps_folder=keeps_folder))
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.protocol.messages.internal.read_segment import ReadSegmentResponse
 from walrusmq.protocol.schema import Request
 from walrusmq.runtime.work.tasks import start_task
 
@@ -100,10 +99,6 @@ class HolderRequests:
             return HolderUnreachable(f"node {holder}, which holds it, can't be reached: {error}")
         except KafkaError as error:
             return KafkaStorageError(f"node {holder}, which holds it, says: {error}")
-
-        # An older release sends even the batches that it knows to be corrupt.
-        if isinstance(response, ReadSegmentResponse) and response.next_offset < 0:
-            return KafkaStorageError(f"the replica on node {holder} is damaged")
 
         self._last_wait_s = loop.time() - sent_s
         self._answered_s[holder] = loop.time()

@@ -15,7 +15,6 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -80,12 +79,7 @@ class Monitor:
         if self._proposer.log.is_disk_failing:
             await self._try_metadata_log()
 
-        image = self._image
-        if (
-            not self._has_checked_replicas
-            and len(image.nodes) >= USUAL_REPLICAS
-            and image.supports(Feature.REPLICATION)
-        ):
+        if not self._has_checked_replicas and len(self._image.nodes) >= USUAL_REPLICAS:
             self._has_checked_replicas = True
             await self._warn_of_single_replicas()
 

@@ -22,7 +22,6 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -224,7 +223,7 @@ class Rebalancing:
         image = self._image
         factors = {topic.partitions[0].copies for topic in image.topics.values()}
         has_choices = any(possible_replicas(image, factor) < len(image.nodes) for factor in factors)
-        if not ((has_choices or balance.has_kept_leaders) and image.supports(Feature.BALANCED_PLACEMENT)):
+        if not (has_choices or balance.has_kept_leaders):
             return Disks({})
 
         self._reports = self._reports or DiskReports(self._parts, self._call_peer)

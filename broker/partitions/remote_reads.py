@@ -120,8 +120,6 @@ class RemoteReads:
         response = await self._search(partition, segment, END_OF_TIME, segment.end_offset)
         if response is None:
             return await self._store().written_ms(partition, segment)
-        if response.written_ms < 0:
-            raise KafkaStorageError(f"the node that holds segment {segment.id} runs an older version")
         return response.written_ms
 
     def _is_only_stored(self, segment: SealedSegment) -> bool:

@@ -156,7 +156,7 @@ class RequestedRollovers:
         topic = self._image.topics[partition.topic_id]
         known = topic.partitions[partition.index]
         goes_home = request.next_leader == known.assigned[0] and not request.assigned
-        if not (goes_home or may_move(self._image, pool_of(topic, self._settings), known)):
+        if not (goes_home or may_move(pool_of(topic, self._settings), known)):
             raise PolicyViolation(f"{partition} stays where it is: it is pinned, or was assigned by hand")
 
         if request.next_leader in self._unreachable_nodes():

@@ -31,7 +31,6 @@ from walrusmq.broker.placement.pools import ROTATING, Pools, collect_pools, pool
 from walrusmq.broker.placement.relief import ReplicaMove, plan_inheritance, plan_relief
 from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, ReplicaLoads, size_classes
 from walrusmq.broker.settings import Settings
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 
@@ -79,7 +78,7 @@ class Balance:
 
     def __init__(self) -> None:
         self._state: object = None
-        """The feature level, and the nodes that accept segments with their incarnations, as of the last check."""
+        """The nodes, and those that accept segments with their incarnations, as of the last check."""
         self._staying: list[int] = []
         """The nodes of the layout at that check."""
         self._pending_index = 0
@@ -222,7 +221,7 @@ class Balance:
     def _have_nodes_changed(self, image: ClusterImage) -> bool:
         staying = layout_of(image).nodes
         incarnations = [image.nodes[node_id].incarnation for node_id in willing_nodes(image)]
-        state = image.feature_level, list(image.nodes), incarnations
+        state = list(image.nodes), incarnations
         if state == self._state:
             return False
 
@@ -265,19 +264,13 @@ class Balance:
         yield from loads.include(partitions)
         if name == ROTATING:
             yield from loads.even_leaders()
-            if image.supports(Feature.BALANCED_PLACEMENT):
-                yield from loads.spread_over_racks()
-                yield from loads.even_followers()
+            yield from loads.spread_over_racks()
+            yield from loads.even_followers()
             yield from loads.hand_over_leaders()
             return
 
         if self._has_new_layout or loads.is_clearly_uneven():
             self._uneven_pools.add(name)
-
-        if not image.supports(Feature.BALANCED_PLACEMENT):  # a move can name only the leader
-            if name in self._uneven_pools:
-                yield from loads.even_leaders()
-            return
 
         yield from loads.spread_over_racks()
         if name in self._uneven_pools:
@@ -338,7 +331,6 @@ def _add_inheritance(plan: Plan, image: ClusterImage, pools: Pools, disks: Disks
 
 def _add_moves(plan: Plan, image: ClusterImage, pools: Pools) -> Steps[int]:
     """Add as many of the changed assignments as the pace allows. Returns the bytes that are then to be copied."""
-    names_followers = image.supports(Feature.BALANCED_PLACEMENT)
     limit = len(plan.moves) + MOVES_AT_ONCE
     moving_bytes = pools.moving_bytes
     for partition in pools:
@@ -355,6 +347,5 @@ def _add_moves(plan: Plan, image: ClusterImage, pools: Pools) -> Steps[int]:
             continue
 
         moving_bytes += copied_bytes
-        assigned = partition.planned if names_followers else ()
-        plan.moves.append(Move(partition.topic_id, partition.index, partition.planned[0], assigned))
+        plan.moves.append(Move(partition.topic_id, partition.index, partition.planned[0], partition.planned))
     return moving_bytes

@@ -14,7 +14,6 @@ from walrusmq.broker.metadata.members import is_draining, min_insync, possible_r
 from walrusmq.broker.placement.layout import Layout, layout_of, ring_after
 from walrusmq.broker.placement.members import members_without_move
 from walrusmq.broker.placement.safety import Safety
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
@@ -135,12 +134,7 @@ def _find_expected_holders(
     """The nodes that were meant to have the segment. They may have most of its bytes already."""
     layout = layout_of(image)
     assigned = () if config.rotates_leader else partition.assigned
-    if image.supports(Feature.BALANCED_PLACEMENT):
-        nodes = [*segment.absent_members, *assigned]
-    else:  # the metadata doesn't say who has missed the seal, so guess from the ring
-        ring = [segment.leader, *assigned, *ring_after(image.nodes, segment.leader)]
-        nodes = layout.extend((), [node_id for node_id in ring if node_id in image.nodes], count)
-    return [node_id for node_id in nodes if node_id in layout.nodes]
+    return [node_id for node_id in (*segment.absent_members, *assigned) if node_id in layout.nodes]
 
 
 def _can_wait(image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig) -> bool:
@@ -162,8 +156,6 @@ def allowed_crowding(image: ClusterImage, partition: PartitionImage, config: Log
     allowed = layout.crowding(partition.assigned)
     if config.rotates_leader:
         allowed = min(allowed, in_two_racks)
-    if not image.supports(Feature.BALANCED_PLACEMENT):
-        allowed = max(allowed, in_two_racks)
     return max(allowed, layout.least_crowding(count))
 
 

@@ -10,7 +10,6 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import is_draining, min_insync, possible_replicas
 from walrusmq.broker.placement.layout import layout_of, ring_after
 from walrusmq.broker.placement.leaders import willing_nodes
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.rollover_reason import Effect, RolloverReason
 
@@ -36,8 +35,6 @@ def assignment(image: ClusterImage, leader: int, count: int, draw: int) -> list[
     stand-in, and returns to all racks by itself.
     """
     layout = layout_of(image)
-    if not image.supports(Feature.BALANCED_PLACEMENT):
-        return layout.extend(wanted_members(image, leader, count), layout.nodes, count)
 
     drawn = layout.replicas(leader, count, draw)
     willing = willing_nodes(image)
@@ -64,16 +61,11 @@ def wanted_members(
     able = [node.id for node in image.live_nodes if not (node.is_leaving or node.is_stopping or node.id in passed_over)]
     willing = [node_id for node_id in able if not is_draining(image, node_id)]
 
-    drawn: Sequence[int] = ()
-    if image.supports(Feature.BALANCED_PLACEMENT):
-        drawn = layout.replicas(leader, count, draw)
-    else:  # an older node would undo any other choice
-        preferred = [*preferred, *present]
-
     members = list(dict.fromkeys([leader, *_among(preferred, willing)]))[:count]
     if len(members) == count:
         return members
 
+    drawn = layout.replicas(leader, count, draw)
     candidates = _among([*present, *drawn], willing) + _stand_ins(image, leader, willing, draw)
     members = layout.extend(members, candidates, count)
     return layout.extend(members, ring_after(able, leader), count)
@@ -86,7 +78,7 @@ def _among(node_ids: Iterable[int], allowed: Container[int]) -> list[int]:
 def _stand_ins(image: ClusterImage, leader: int, node_ids: Iterable[int], draw: int) -> list[int]:
     """Without racks, the ring of the live nodes is even. With racks, it would favour each rack's first node."""
     layout = layout_of(image)
-    if layout.has_shared_racks and image.supports(Feature.BALANCED_PLACEMENT):
+    if layout.has_shared_racks:
         return layout.in_turn(node_ids, draw)
     return ring_after(node_ids, leader)
 

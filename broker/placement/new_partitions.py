@@ -14,26 +14,17 @@ from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.members import assignment
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 
 
-def checked_replicas(image: ClusterImage, settings: Settings, factor: int) -> int:
-    """Validate a requested replication factor, and return the factor to use. Raises InvalidReplicationFactor."""
-    refusal = f"Unable to replicate the partition {factor} time(s): "
+def check_replicas(image: ClusterImage, settings: Settings, factor: int) -> None:
+    """Validate a requested replication factor. Raises InvalidReplicationFactor."""
     if factor > len(image.nodes) and not settings.allow_fewer_replicas:
         raise InvalidReplicationFactor(
-            f"{refusal}The target replication factor of {factor} cannot be reached because only {len(image.nodes)} "
-            "broker(s) are registered. With allow.fewer.replicas=true, the other copies are made as brokers join."
+            f"Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be "
+            f"reached because only {len(image.nodes)} broker(s) are registered. With allow.fewer.replicas=true, the "
+            "other copies are made as brokers join."
         )
-    if image.supports(Feature.REPLICATION):
-        return factor
-    if factor > 1:
-        raise InvalidReplicationFactor(
-            f"{refusal}The cluster is at feature level {image.feature_level}, "
-            f"and copies need {Feature.REPLICATION.level}: upgrade all brokers, and leave feature.level.max unset."
-        )
-    return 1
 
 
 def places_of_new_topic(
@@ -74,10 +65,6 @@ def checked_nodes(nodes: Sequence[int], image: ClusterImage) -> list[int]:
             raise InvalidReplicaAssignment(
                 f"The manual partition assignment includes broker {node}, but no such broker is registered."
             )
-    if len(nodes) > 1 and not image.supports(Feature.REPLICATION):
-        raise InvalidReplicaAssignment(
-            f"Several replicas need feature level {Feature.REPLICATION.level}: upgrade all brokers."
-        )
     return list(nodes)
 
 

@@ -16,7 +16,6 @@ from walrusmq.broker.placement.layout import Layout, layout_of
 from walrusmq.broker.placement.leaders import willing_nodes
 from walrusmq.broker.placement.replica_loads import Assignment
 from walrusmq.broker.settings import Settings
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.segment import PartitionKey
 
@@ -47,15 +46,11 @@ def pool_of(topic: TopicImage, settings: Settings) -> str | None:
     return COMPACTED if is_compacted(topic, settings) else ROTATING
 
 
-def may_move(image: ClusterImage, pool: str | None, partition: PartitionImage) -> bool:
+def may_move(pool: str | None, partition: PartitionImage) -> bool:
     """Whether the balancer may change the assignment of a partition in this pool."""
     if pool is None or partition.former_assigned:
         return False
-    if pool == ROTATING:  # its next rotation would replace an assignment by hand anyway
-        return True
-    if image.supports(Feature.BALANCED_PLACEMENT):
-        return partition.is_automatic
-    return pool != COMPACTED and image.supports(Feature.REPLICATION)
+    return pool == ROTATING or partition.is_automatic  # a rotation would replace an assignment by hand anyway
 
 
 def collect_pools(
@@ -70,7 +65,7 @@ def collect_pools(
             yield
             if partition.former_assigned or pool not in (None, ROTATING):
                 _count_bytes_under_way(pools, partition, willing, disks)
-            if pool is None or not may_move(image, pool, partition):
+            if pool is None or not may_move(pool, partition):
                 continue
 
             leader = partition.open.leader if pool == ROTATING else partition.assigned[0]

@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.topics import (
     default_replicas,
     validate_topic_name,
 )
-from walrusmq.broker.placement.new_partitions import checked_nodes, checked_replicas, new_partition, places_of_new_topic
+from walrusmq.broker.placement.new_partitions import check_replicas, checked_nodes, new_partition, places_of_new_topic
 from walrusmq.broker.settings.topic_configs import check_together, syncs_each_batch, validate
 from walrusmq.protocol.errors import (
     InvalidConfig,
@@ -29,7 +29,6 @@ from walrusmq.protocol.errors import (
     InvalidTopic,
     TopicAlreadyExists,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
 if TYPE_CHECKING:
@@ -125,15 +124,13 @@ class TopicPlanner:
         elif partitions < 1:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
 
-        if requested.name in COORDINATORS_FACTORS and requested.replication_factor == DEFAULT_COUNT:
-            # Internal topics are created even if the cluster has fewer nodes than their replication factor.
-            factor = replicas if self._image.supports(Feature.REPLICATION) else 1
-        else:
-            factor = checked_replicas(self._image, self._settings, replicas)
+        # Internal topics are created even if the cluster has fewer nodes than their replication factor.
+        if requested.name not in COORDINATORS_FACTORS or requested.replication_factor != DEFAULT_COUNT:
+            check_replicas(self._image, self._settings, replicas)
 
         led_counts = yield from self._led_counts_for(TopicImage(topic_id, requested.name, configs, []))
-        placed = yield from places_of_new_topic(self._image, led_counts, topic_id, factor, partitions)
-        return factor, placed
+        placed = yield from places_of_new_topic(self._image, led_counts, topic_id, replicas, partitions)
+        return replicas, placed
 
     def _led_counts_for(self, new: TopicImage) -> Steps[Counter[int]]:
         """The balancer judges compacted topics by themselves, so a new one begins where those are fewest."""

@@ -14,19 +14,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Set
 
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.placement.layout import Layout, layout_of
+from walrusmq.broker.placement.layout import Layout
 from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, PromoteLearners
-from walrusmq.protocol.features import Feature
 
 MAX_VOTERS = 7
 """Seven voters tolerate three failures. More would be slower and hardly safer: each command waits for a majority."""
 NO_RACKS = Layout(())
-
-
-def voting_layout(image: ClusterImage) -> Layout:
-    """The layout for `next_change`. Racks count only when no older controller can undo the choice."""
-    return layout_of(image) if image.supports(Feature.BALANCED_PLACEMENT) else NO_RACKS
 
 
 def next_change(

@@ -22,7 +22,6 @@ from walrusmq.broker.registry.routes import Route, route_of
 from walrusmq.broker.registry.shard import RegistryShard
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.protocol.errors import ErrorCode, KafkaError, NotCoordinator
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest, AskRegistryResponse
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.timing.time_slicer import batches
@@ -146,9 +145,6 @@ class Registry:
         await self.shards.log.make()
         self._check_topic()
         leader = await self.shards.log.leader_for(SCHEMAS_TOPIC)
-        if leader != self._parts.me.node_id and not self._image.supports(Feature.REGISTRY_FORWARDING):
-            why = f"Node {leader} leads {SCHEMAS_TOPIC}. It can be asked once all nodes run this release."
-            raise Refused(Code.FORWARDING_FAILED, why)
 
         timeout_ms = (ANSWER_TIMEOUT_S + 2) * 1000
         cluster = self._services.cluster

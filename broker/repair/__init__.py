@@ -9,5 +9,4 @@ A *holder* is a node that the metadata lists as having a replica of a segment.
 - ``transfers`` copies a segment to this node through ``replica_reads`` or ``stored_replicas``, if ``repair_space``
   finds enough disk space. ``kept_logs`` protects the copy until the metadata lists it.
 - ``local_replicas`` does all work on the files, and ``segment_names`` finds a segment in the metadata.
-- ``before_replication`` supports a rolling upgrade from a release without replication.
 """

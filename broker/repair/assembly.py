@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.changes import MetadataChange
-from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.reconciler import Reconciler
@@ -13,7 +12,6 @@ from walrusmq.broker.repair.repair_space import RepairSpace
 from walrusmq.broker.repair.replica_reads import ReplicaReads
 from walrusmq.broker.repair.takers import Takers
 from walrusmq.broker.repair.transfers import Transfers
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
 if TYPE_CHECKING:
@@ -39,15 +37,14 @@ class RepairServices:
         self._image = parts.image
         replica_reads = ReplicaReads(store, call_peer)
         self.transfers = Transfers(parts, store, replica_reads, RepairSpace(parts, store, log_config).check)
-        self._before_replication = BeforeReplication(parts, store, self.transfers, call_peer)
-        self.changes = HolderChanges(parts, self.transfers, self._before_replication, call_peer, log_config)
+        self.changes = HolderChanges(parts, self.transfers, call_peer, log_config)
         self.reconciler = Reconciler(parts, self.changes, Takers(parts, call_peer), log_config)
         self.inventory = Inventory(parts, store, self.changes, replica_reads, log_config)
         self._was_started = False
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_replication.store_pushed}
+        return {HoldSegmentRequest: self.transfers.answer}
 
     def start(self) -> None:
         """Start repairs, after the node has registered and recovered its partitions. A second call does nothing."""

@@ -20,14 +20,12 @@ from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import BrokerNotAvailable, KafkaError, ReplicaNotAvailable, RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.placement.relief import ReplicaMove
-    from walrusmq.broker.repair.before_replication import BeforeReplication
     from walrusmq.broker.repair.transfers import Transfers
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -49,7 +47,6 @@ class HolderChanges:
         self,
         parts: NodeParts,
         transfers: Transfers,
-        before_replication: BeforeReplication,
         call_peer: CallPeer,
         log_config: Callable[[TopicImage], LogConfig],
     ) -> None:
@@ -58,7 +55,6 @@ class HolderChanges:
         self._image = parts.image
         self._proposer = parts.proposer
         self._call_peer = call_peer
-        self.before_replication = before_replication
         self.transfers = transfers
 
     def own_confirmation(self) -> Answers:
@@ -176,7 +172,7 @@ class HolderChanges:
         name = name_of(current)
         image = self._image
         last = max(self.transfers.kept.generations(name) | {current.segment.generation})
-        if image.supports(Feature.REPLICATION) and image.applied_index <= last:
+        if image.applied_index <= last:
             # An earlier attempt has used this number. Record the same holders again, which advances the log index. It
             # also raises the segment's version, so the earlier attempt's command is refused if it still arrives.
             await self.record(current, current.segment.holders)
@@ -184,7 +180,7 @@ class HolderChanges:
 
         if find_sealed(image, name) != current:
             raise StaleMove(f"segment {name.segment_id} has changed")
-        generation = max(last + 1, image.applied_index if image.supports(Feature.REPLICATION) else 0)
+        generation = max(last + 1, image.applied_index)
         self.transfers.kept.keep(current, generation)
 
         await self.transfers.local.run(name, lambda: None)  # an abandoned log with this number may be being removed
@@ -209,13 +205,6 @@ class HolderChanges:
         segment = new or current.segment
         holders = list(holders)
         confirmed = [answer for node_id in holders if isinstance(answer := answers.get(node_id), Confirmation)]
-
-        if not self._image.supports(Feature.REPLICATION):
-            if new is None:
-                await self.before_replication.record_move(current, confirmed[0])
-            else:
-                await self.before_replication.record_compaction(current, new)
-            return
 
         command = SetHolders(
             **name_of(current)._asdict(),

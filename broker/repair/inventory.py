@@ -37,7 +37,6 @@ from walrusmq.broker.repair.repair_needs import RepairNeeds
 from walrusmq.broker.repair.replica_repair import ReplicaRepair
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
@@ -166,7 +165,7 @@ class Inventory:
 
     def _relevant_state(self) -> object:
         """Return the cluster-wide facts that affect all segments. When they change, all files are checked again."""
-        return self._image.feature_level, len(self._image.removed_nodes), self._is_leaving()
+        return len(self._image.removed_nodes), self._is_leaving()
 
     def _is_leaving(self) -> bool:
         me = self._image.nodes.get(self._parts.me.node_id)
@@ -195,7 +194,7 @@ class Inventory:
     def report_corruption(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """See `StoreResources.report_corruption`."""
         name = SegmentName(folder.topic_id, folder.index, segment.id)
-        if not self._image.supports(Feature.REPLICATION) or self.replica_repair.is_given_up(name, segment):
+        if self.replica_repair.is_given_up(name, segment):
             return False
 
         findings = self._findings.setdefault(name, _Findings())
@@ -413,9 +412,6 @@ class Inventory:
         """Return whether a log that this node should have is complete. If it isn't, start its repair."""
         segment = held.segment
         name = SegmentName(held.topic_id, held.index, held.segment.id)
-        if size < segment.size_bytes and not self._image.supports(Feature.REPLICATION):
-            findings.unneeded_since_s.clear()
-            return False
 
         if size < segment.size_bytes and not findings.corruption and not self.replica_repair.is_given_up(name, segment):
             self._record_corruption(

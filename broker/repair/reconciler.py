@@ -39,7 +39,6 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.work_queue import RetryPolicy, WorkQueue
 from walrusmq.segments.sealed.replica_files import PART_BYTES
 
@@ -140,10 +139,7 @@ class Reconciler:
 
     def _follow_nodes(self) -> None:
         image = self._image
-        nodes = (
-            image.feature_level,
-            [(node.incarnation, node.is_live, node.is_leaving) for node in image.nodes.values()],
-        )
+        nodes = [(node.incarnation, node.is_live, node.is_leaving) for node in image.nodes.values()]
         if nodes != self._nodes:
             self._nodes = nodes
             self._nodes_changed_s = self._parts.awake.monotonic()
@@ -302,8 +298,6 @@ class Reconciler:
         present = current.segment.holders
         config = self._log_config(image.topics[current.topic_id])
         leaves_store = bool(current.segment.stored_key) and config.is_stored is False
-        if not image.supports(Feature.REPLICATION) and not await self._can_all_transfer(current):
-            return
 
         await self._choose_takers(current, config)
         wanted, answers = await self._ask_wanted(current, must_verify=leaves_store)
@@ -315,16 +309,9 @@ class Reconciler:
         if leaves_store and len(set(wanted).intersection(confirmed)) >= self._min_insync(current):
             await self._changes.record_move(current, wanted, answers, stored_key="")
             return
-        if set(wanted) == set(present) or not (image.supports(Feature.REPLICATION) or wanted[0] in confirmed):
+        if set(wanted) == set(present):
             raise ReplicaNotAvailable(refusals(answers) or "too few nodes are live")
         await self._changes.record_move(current, wanted, answers)
-
-    async def _can_all_transfer(self, current: LocalSegment) -> bool:
-        """Whether the nodes concerned have been upgraded far enough to copy a segment."""
-        for node_id in (*current.segment.holders, *self._find_wanted_holders(current)):
-            if self._image.is_live(node_id) and not await self._changes.before_replication.can_transfer(node_id):
-                return False
-        return True
 
     async def _ask_wanted(self, current: LocalSegment, *, must_verify: bool) -> tuple[list[int], Answers]:
         """Ask the wanted holders, and others in place of those that refuse. Returns the final choice and all answers.

@@ -23,7 +23,6 @@ from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.disk.whole_files import opened
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.segments.log.partition_folder import LOG
@@ -97,10 +96,6 @@ class ReplicaRepair:
             if holder == self._parts.me.node_id:
                 continue
 
-            may_be_old = not self._image.supports(Feature.REPLICATION)
-            if may_be_old and not await self._changes.before_replication.can_transfer(holder):
-                return not self._store.is_restored
-
             try:
                 if await self._replica_reads.read(holder, LogName(*current.key), LOG, size - 1, size):
                     return True
@@ -150,7 +145,7 @@ class ReplicaRepair:
     async def adopt(self, current: LocalSegment) -> None:
         """Become a holder of a segment that no live holder has, if the replica here is whole. Raises KafkaError."""
         log = LogName(*current.key)
-        if not self._image.supports(Feature.REPLICATION) or log in self._not_adopted:
+        if log in self._not_adopted:
             return
 
         confirmed = self._changes.own_confirmation()

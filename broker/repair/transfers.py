@@ -316,8 +316,6 @@ class Transfers:
             try:
                 while part := await self._replica_reads.read(source, LogName(*held.key), GAPS, len(data)):
                     data += part
-            except InvalidRequest as error:  # older releases don't know this file
-                logger.debug("the gaps of segment %d can't be copied: %s", held.segment.id, error)
             except (TransportError, KafkaError) as error:
                 failures[source] = error
 

@@ -17,7 +17,6 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.work_queue import WorkQueue
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import PartitionKey
@@ -79,7 +78,7 @@ class Drops:
         image = self._image
         topic_id, index = key
         topic = image.topics.get(topic_id)
-        if topic is None or not image.supports(Feature.DROPS) or self._parts.lifecycle.is_shutting_down:
+        if topic is None or self._parts.lifecycle.is_shutting_down:
             return None
 
         partition = topic.partitions[index]

@@ -57,7 +57,6 @@ from walrusmq.broker.replication.failover_end import (
 from walrusmq.broker.replication.seals import Seal, Seals
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing import clocks
@@ -437,8 +436,7 @@ class Failover:
         chain = [*partition.sealed, sealed]
         start = await find_retention_start(chain, now_ms, config, 0, old_start, written_ms) or 0
 
-        is_due = start > old_start or (len(chain) > 1 and start >= chain[0].end_offset)
-        if is_due and self._image.supports(Feature.DISCARDS):
+        if start > old_start or (len(chain) > 1 and start >= chain[0].end_offset):
             await self._parts.proposer.propose(
                 MoveLogStart(
                     topic_id=seal.topic_id, partition=seal.index, log_start_offset=start, open_segment_id=sealed.id

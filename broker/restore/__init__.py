@@ -5,9 +5,8 @@ and ``check`` only reports it.
 
 - ``source`` chooses the metadata snapshot, and ``later_segments`` adds the segments that were uploaded after it.
   ``from_tails`` adds the uploaded pieces of the segments that have no object.
-- ``staleness`` tells which partitions are older than their snapshot.
 - ``retrying_bucket`` retries requests while the store throttles or fails.
-- ``new_image`` adapts the snapshot's metadata to the new cluster, and ``old_defaults`` preserves topic settings.
+- ``new_image`` adapts the snapshot's metadata to the new cluster, and ``cluster_values`` preserves its settings.
   ``used_offsets`` skips the offsets that lost records may have had.
 - ``first_batches`` builds the records that abort open transactions, lower committed offsets, and empty the groups.
 """

@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.migrations.old_defaults import keep_defaults, keep_history
 from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket, open_bucket
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.lineage import Origin
 from walrusmq.broker.object_store.snapshot_objects import snapshots_by_folder
 from walrusmq.broker.restore import new_image
+from walrusmq.broker.restore.cluster_values import keep_cluster_values
 from walrusmq.broker.restore.first_batches import first_batches
-from walrusmq.broker.restore.old_defaults import keep_cluster_values, keep_defaults, keep_history
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources, utc
 from walrusmq.broker.restore.survey import Survey

@@ -7,24 +7,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Container, Iterable
 from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
+from walrusmq.broker.migrations.old_snapshots import find_unlisted
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
 from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.object_store.turns import newest_writer
-from walrusmq.broker.restore import later_segments, new_image, staleness, used_offsets
+from walrusmq.broker.restore import later_segments, new_image, used_offsets
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import seal_at_tails, use_tails
 from walrusmq.broker.restore.source import CLOCKS_APART_MS, Source, Sources, utc
 from walrusmq.broker.settings.topic_configs import forbids_uploads
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing.clocks import is_ahead, is_dated
 from walrusmq.segments.segment import place_of
@@ -212,7 +212,7 @@ class Survey:
             if topic is not None and index < len(topic.partitions):
                 partition = topic.partitions[index]
                 own = [found for found in objects if found.modified_ms > shared_ms]
-                if not self._lists_stale and (stale := staleness.find_unlisted(self.source, topic, index, own)):
+                if not self._lists_stale and (stale := find_unlisted(self.source, topic, index, own)):
                     self.stale[topic.name, index] = stale
 
                 await self._repair(partition, own, faults)
@@ -294,8 +294,6 @@ class Survey:
     def _record_use(self, segment: SealedSegment) -> None:
         """The cluster had come as far as this object shows."""
         self._image.applied_index = max(self._image.applied_index, begun_at(segment.stored_key))
-        if segment.epochs:
-            self._image.feature_level = max(self._image.feature_level, Feature.MERGES.level)
 
     async def _continue(
         self, topic: TopicImage, index: int, later: Collection[UnreferencedObject], faults: Collection[str]
@@ -332,7 +330,7 @@ class Survey:
         if stale is None:
             return
 
-        if staleness.is_gap_recovered(stale, partition, faults):
+        if _is_gap_recovered(stale, partition, faults):
             del self.stale[topic.name, index]
             return
 
@@ -410,3 +408,17 @@ class Survey:
 
     def _topics(self) -> list[TopicImage]:
         return [topic for topic in self._image.topics.values() if topic.name not in INTERNAL_TOPICS]
+
+
+def _is_gap_recovered(stale: StalePartition, partition: PartitionImage, unreadable: Container[str]) -> bool:
+    """Whether the restore has found all that the snapshot lacks, in segments that compaction hasn't changed."""
+    offset = stale.first_offset
+    for segment in partition.sealed:
+        if segment.end_offset <= offset or offset >= stale.end_offset:
+            continue
+
+        is_readable = segment.stored_key and segment.stored_key not in unreadable
+        if segment.generation or segment.first_offset > offset or not is_readable:
+            return False
+        offset = segment.end_offset
+    return offset >= stale.end_offset

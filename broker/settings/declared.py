@@ -244,10 +244,16 @@ class ClusterSettings:
         "time for the last upload, in which the cluster takes no records.",
     )
     feature_level_max: int | None = ours(
-        Integer(1, MAX_INT32),
+        Integer(10, MAX_INT32),
         None,
         "Hold the cluster's feature level at this one or below, so that an upgrade can still be rolled back. It can't "
         "be below the present level. Unset: the level rises as soon as all nodes support a higher one.",
+    )
+    upgrade_without: str | None = ours(
+        Text("node ids, with commas between them", r"[0-9]{1,10}(,[0-9]{1,10})*"),
+        None,
+        "The nodes that an upgrade from 0.9.0 or earlier doesn't wait for. Only the other nodes' retention then "
+        "counts, and records without another copy stay offline until their node returns.",
     )
     auto_leader_rebalance_enable: bool = kafkas(
         Boolean(),

@@ -21,7 +21,6 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.replication.drops import STOPPING_TOGETHER_S
 from walrusmq.broker.stopping.partition_mover import PartitionMover, is_in_use, may_move, redirect_clients
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.work.tasks import Tasks, first_of
 from walrusmq.segments.leader.partition import Partition
@@ -54,11 +53,8 @@ class ControlledShutdown:
         await self._marking.end()
 
     async def mark(self, limit_s: float) -> None:
-        """Tell the others of this stop, if they can hear it. After the limit, this goes on in the background.
-
-        An older node would take this node out of its segments, even if the whole cluster stops. So it isn't told.
-        """
-        if self._image.supports(Feature.LAST_UPLOADS) and not (self._marking or self._parts.proposer.log.is_alone):
+        """Tell the others of this stop, if they can hear it. After the limit, this goes on in the background."""
+        if not (self._marking or self._parts.proposer.log.is_alone):
             self._begin_marking()
             with suppress(TimeoutError):
                 async with self._parts.awake.timeout(limit_s):
@@ -79,7 +75,7 @@ class ControlledShutdown:
 
         A node that ``is_drained`` has moved what it can, and only waits to be dropped.
         """
-        if not (self._image.supports(Feature.DROPS) and self._can_others_go_on()):
+        if not self._can_others_go_on():
             return
 
         try:

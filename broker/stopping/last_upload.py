@@ -31,10 +31,8 @@ from walrusmq.broker.metadata.proposer import propose_with_retries
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.assembly import LAST_SNAPSHOT_S, ObjectStore
 from walrusmq.broker.object_store.bucket import Rejected
-from walrusmq.broker.object_store.tails import LINGER_S
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import BrokerNotAvailable, InvalidRequest, KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest, LastUploadResponse, Step
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing.backoff import Backoff
@@ -76,8 +74,6 @@ NOTICE_S = 0.5
 """How long the steps RECORD and END are waited for. No record depends on them."""
 EXIT_S = 5.0
 """How long a node may still vote after its last upload."""
-QUIET_S = LINGER_S + 0.5
-"""If the metadata log has been quiet for this long, no other node seems to be uploading."""
 POLL_S = 0.02
 IDLE_ROUNDS = 2
 """A marker may reach a node just after its answer. So the first round without work only shows that none is to come."""
@@ -168,9 +164,7 @@ class LastUpload:
     def scope(self) -> Scope:
         if not self._majority.is_connected:
             return Scope.NO_MAJORITY
-
-        can_ask_all = self._image.supports(Feature.LAST_UPLOADS) or len(self._image.nodes) == 1
-        return Scope.CLUSTER if can_ask_all and not self._majority.stays else Scope.NODE
+        return Scope.NODE if self._majority.stays else Scope.CLUSTER
 
     @property
     def is_over(self) -> bool:
@@ -220,22 +214,6 @@ class LastUpload:
         if missing:
             names = first_few(missing, MAX_LOGGED)
             logger.error("keep the disks: a restore from the object store may lack the latest records of %s", names)
-
-        if self._missing is not None:
-            await self._vote_for_others(until_s)
-
-    async def _vote_for_others(self, until_s: float) -> None:
-        """Below `Feature.LAST_UPLOADS`, each node uploads by itself. A slower one may need this one for a majority."""
-        index = self._image.applied_index
-        changed_s = self._now_s()
-        while self.scope is Scope.NODE and not self._majority.stays:
-            if self._image.applied_index > index:
-                index = self._image.applied_index
-                changed_s = self._now_s()
-
-            if self._now_s() >= min(changed_s + QUIET_S, until_s):
-                return
-            await asyncio.sleep(POLL_S)
 
     async def _wait_for_change(self, scope: Scope) -> None:
         while self.scope is scope and self._missing is None:  # noqa: ASYNC110 (no event marks the end of a connection)
@@ -401,7 +379,7 @@ class LastUpload:
 
     async def _find_unrestorable(self) -> list[str]:
         """What a restore lacks if no further snapshot is stored."""
-        is_for_all = self._image.supports(Feature.LAST_UPLOADS) and not self._majority.stays
+        is_for_all = not self._majority.stays
         unstored = await self._parts.slicer.run(self._search_image([self._parts.me.node_id], is_for_all=is_for_all))
         unnamed = await self._store.backlog.find_unrestorable()
         return listed({*unstored.names, *unnamed, *self._find_blocked().names})
@@ -471,7 +449,7 @@ class LastUpload:
         behind = await self._store.hurry()
         unstored.add(behind, is_busy=bool(behind))
 
-        is_mark_useful = self._image.supports(Feature.LAST_UPLOADS) and len(self._image.nodes) > 1
+        is_mark_useful = len(self._image.nodes) > 1
         if request.step == Step.RECORD and is_mark_useful and self._lease.is_paused and not unstored.names:
             self._may_be_marked = True
             await self._parts.proposer.propose(self._mark(has_uploaded=True))

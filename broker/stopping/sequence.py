@@ -29,7 +29,6 @@ from walrusmq.broker.cluster.majority import Majority
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.on_demand import OnDemand
 from walrusmq.protocol.errors import BrokerNotAvailable
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.work.tasks import start_task
 
 if TYPE_CHECKING:
@@ -254,7 +253,7 @@ class Stop:
             self._lifecycle.advance(Phase.STOPPING)
             await self.controlled().move_all(self.budget.drain_s, is_drained=True)
             await redirect_clients(self._partitions.led)
-        elif self._uploads_last and self._parts.image.supports(Feature.LAST_UPLOADS):
+        elif self._uploads_last:
             await self.controlled().mark(MARK_S)
             await self.controlled().wait_for_other_marks(OTHER_MARKS_S)
 

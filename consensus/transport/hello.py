@@ -85,6 +85,8 @@ class Peer:
     is_proven: bool
     says_reached_at: Address | None = None
     """The address that the peer claims to have. It wasn't checked."""
+    has_gate: bool = False
+    """See `HelloResponse`. Only the dialer learns this."""
 
 
 class DialerHello:
@@ -219,7 +221,13 @@ class DialerHello:
         if self._secret is not None:
             self._secret.record_hello(response.node_id, Role.ACCEPTOR, is_proven=is_proven)
         self.peer = Peer(
-            response.node_id, response.incarnation, response.start_id, self._purpose, response.version, is_proven
+            node_id=response.node_id,
+            incarnation=response.incarnation,
+            start_id=response.start_id,
+            purpose=self._purpose,
+            version=response.version,
+            is_proven=is_proven,
+            has_gate=response.has_gate,
         )
 
 
@@ -281,6 +289,7 @@ class AcceptorHello:
             start_id=me.start_id,
             needs_proof=needs_proof,
             nonce=self._nonce,
+            has_gate=True,
         )
 
         self._greeted_with = secret and secret.bound_to(self._channel)

@@ -50,7 +50,7 @@ from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.transport")
 
-LINKED = (Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK)
+LINKED = (Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK, Purpose.STREAM)
 """The purposes of the connections to each peer."""
 
 R = TypeVar("R")
@@ -104,7 +104,6 @@ class Transport:
         self._credentials = credentials
 
         self._links: dict[int, dict[Purpose, Link]] = {}
-        self._linked: tuple[Purpose, ...] = LINKED
         self._up: set[Link] = set()
         self._ending = Tasks(logger)
         self._dialed: set[DialedConnection] = set()
@@ -171,7 +170,7 @@ class Transport:
 
         for node_id, address in requested.items():
             if node_id not in self._links:
-                self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in self._linked}
+                self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in LINKED}
 
     def _move(self, node_id: int, address: Address, *, is_current: bool) -> None:
         """Keep the links that are connected at a node's new address already, and replace the others."""
@@ -205,15 +204,6 @@ class Transport:
         for connection in [*self._acceptor.connections, *self._dialed]:
             if connection.is_plaintext:
                 connection.abort()
-
-    def link_streams(self) -> None:
-        """Also keep a connection for replicating batches to each peer. Call this once all peers support it."""
-        if Purpose.STREAM not in self._linked:
-            self._linked += (Purpose.STREAM,)
-            for node_id, links in self._links.items():
-                links[Purpose.STREAM] = self._begin(node_id, links[Purpose.CONTROL].address, Purpose.STREAM)
-                if self.is_up(node_id) or not links[Purpose.CONTROL].is_named:
-                    links[Purpose.STREAM].heard_of(links[Purpose.CONTROL].last_address)
 
     @property
     def addresses(self) -> list[Address]:
@@ -316,7 +306,7 @@ class Transport:
     def steady_s(self, node_id: int) -> float | None:
         """How long batches could have been sent to a node without a break. None if they can't now."""
         opened_ms = []
-        for purpose in {Purpose.CONTROL, Purpose.STREAM}.intersection(self._linked):
+        for purpose in Purpose.CONTROL, Purpose.STREAM:
             connection = self._connection(node_id, purpose)
             if connection is None:
                 return None
@@ -336,6 +326,12 @@ class Transport:
             return await self._call(connection, request, timeout_ms)
         finally:
             connection.abort()
+
+    async def greet(self, address: Address) -> Peer:
+        """Find out who listens at an address. Raises TransportError."""
+        connection = await self._dial(address, Purpose.JOIN, NO_NODE)
+        connection.abort()
+        return connection.greeted.result()
 
     def _connection(self, node_id: int, purpose: Purpose) -> DialedConnection | None:
         link = self._links.get(node_id, {}).get(purpose)

@@ -176,8 +176,7 @@ class FollowerLog:
             raise KafkaStorageError(f"a sync of {self} has failed: {error}")
 
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
-            with_sums = self._resources.callbacks.stores_sums()
-            blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset, with_sums=with_sums)
+            blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset)
             self._resources.file_thread(log.folder).start(
                 f"writing the indexes of {self}", partial(log.index_files.write, blocks)
             )

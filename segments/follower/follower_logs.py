@@ -181,8 +181,8 @@ class FollowerLogs:
 
     async def _report(self, key: PartitionKey, segment_id: int, *, may_name: bool = True) -> None:
         only = (*key, segment_id) if may_name and self._scanned.get(key) != segment_id else None
-        if await self._resources.callbacks.report_loss(only):
-            self._has_reported_all = True
+        await self._resources.callbacks.report_loss(only)
+        self._has_reported_all |= only is None
 
     def verify(self, key: PartitionKey, log: OpenLog) -> None:
         """Scan a log in the background.

@@ -116,8 +116,7 @@ async def _finish_log(partition: Partition) -> SealedSegment:
 
     blocks = None
     if log.index_files.are_behind(log.position):
-        with_sums = resources.callbacks.stores_sums()
-        blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset, with_sums=with_sums)
+        blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
     return await _run(partition, partial(_write_indexes, resources.files, log, blocks))
 
 

@@ -166,13 +166,8 @@ class IndexFiles:
         """Whether enough log before `position` is unindexed to justify a write or a warning."""
         return position - self.covered > SMALL_REST_BYTES
 
-    def next_blocks(
-        self, indexes: SegmentIndexes, covered: int, end_offset: int, *, with_sums: bool = False
-    ) -> IndexBlocks:
-        """Encode the entries that aren't in the files yet, up to position `covered`, which is at `end_offset`.
-
-        ``with_sums`` needs `Feature.STORED_SUMS`, because earlier releases would never remove that file.
-        """
+    def next_blocks(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
+        """Encode the entries that aren't in the files yet, up to position `covered`, which is at `end_offset`."""
         offsets = indexes.offsets
         times = indexes.times
         entries = offsets.count_before(covered)
@@ -184,7 +179,7 @@ class IndexFiles:
             encode_block((times.timestamps, times.relative_offsets), self._times_entries, time_entries, covered),
             self._times_bytes,
         )
-        if with_sums and any(sums := offsets.sums[self._index_entries : entries]):
+        if any(sums := offsets.sums[self._index_entries : entries]):
             blocks.sums = little_endian(sums).tobytes()
             blocks.sums_at = self._index_entries * _CRC_BYTES
 

@@ -4,5 +4,4 @@
 - ``folder_use`` gathers the evidence of a power loss or a restored backup, and ``verdict`` judges it.
 - ``unrecorded`` finds segments that the metadata lacks.
 - ``missing_logs`` finds those that a backup lacks, with the help of ``log_ends``.
-- ``old_logs`` prepares the logs of earlier releases for recovery.
 """

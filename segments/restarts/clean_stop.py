@@ -25,11 +25,10 @@ logger = logging.getLogger("walrusmq.segments")
 class CleanStop:
     """Gathers the logs on the event loop, once they are synced. `write` runs on the file thread."""
 
-    def __init__(self, now_ms: int, unopened: Points, *, with_sums: bool) -> None:
+    def __init__(self, now_ms: int, unopened: Points) -> None:
         """``unopened`` has the ends that the previous shutdown recorded for the logs that weren't opened since."""
         self._now_ms = now_ms
         self._points = unopened
-        self._with_sums = with_sums
         self._index_writes: list[Callable[[], None]] = []
 
     def add(
@@ -46,9 +45,7 @@ class CleanStop:
             if log.transactions.aborts:
                 self._index_writes.append(partial(log.write_aborts, log.position, log.end_offset))
             if saved_state is None and log.index_files.are_behind(log.position):
-                blocks = log.index_files.next_blocks(
-                    log.indexes, log.position, log.end_offset, with_sums=self._with_sums
-                )
+                blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
                 self._index_writes.append(partial(log.index_files.write, blocks))
 
     def write(self, files: Files, data_folder: str, unrecovered: Iterable[PartitionFolder]) -> None:

@@ -185,12 +185,9 @@ class CompactedFiles:
         rules: CompactionRules,
         pace: Pace,
         crossing: Aborts = NO_ABORTS,
-        *,
-        with_sums: bool = False,
     ) -> None:
         """`crossing` has the partition's aborted transactions that span segments, including the open segment."""
         self._crossing = crossing
-        self._with_sums = with_sums
         self._outcomes = Outcomes()
         self._files = files
         self._folder = folder
@@ -259,7 +256,7 @@ class CompactedFiles:
 
             if not is_writing:
                 self._copy_start(segment, unchanged_bytes, writer)
-            return writer.finish(with_sums=self._with_sums)
+            return writer.finish()
         except BaseException:
             writer.discard()
             raise
@@ -281,7 +278,7 @@ class CompactedFiles:
                     if header.record_count or self._rules.is_producers_end(header) or piece is pieces[-1]:
                         epochs.add(header.partition_leader_epoch)
                         writer.add(RetainedBatch(data, header, is_as_it_was=True))
-            return replace(writer.finish(with_sums=self._with_sums), epochs=merge_pieces(pieces, epochs).epochs)
+            return replace(writer.finish(), epochs=merge_pieces(pieces, epochs).epochs)
         except BaseException:
             writer.discard()
             raise
@@ -385,7 +382,7 @@ class _Writer:
         if self._waiting_bytes >= WRITE_BYTES:
             self._write()
 
-    def finish(self, *, with_sums: bool = False) -> SealedSegment:
+    def finish(self) -> SealedSegment:
         """Sync the file, and return its metadata."""
         self._write()
         files = self._files
@@ -403,7 +400,7 @@ class _Writer:
 
         index_files = IndexFiles(files, self._folder, segment.id, self._generation)
         if index_files.are_behind(self._position):
-            blocks = index_files.next_blocks(self._indexes, self._position, segment.end_offset, with_sums=with_sums)
+            blocks = index_files.next_blocks(self._indexes, self._position, segment.end_offset)
             index_files.write(blocks)
 
         aborts = self._aborts.aborts

@@ -10,9 +10,9 @@ from support.nodes.embedded_clusters import others, three_nodes
 
 from walrusmq.broker.metadata.command_encoding import encode_command
 from walrusmq.broker.metadata.commands import FIRST_FEATURE_LEVEL, MarkLeaving
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.errors import ProposalRefused
 from walrusmq.consensus.raft.errors import NotLeader
-from walrusmq.protocol.features import Feature
 
 
 async def test_only_the_controller_refuses_a_command_for_its_feature_level(tmp_path: Path) -> None:

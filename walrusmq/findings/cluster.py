@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from walrusmq.findings.finding import Finding, ok, problem, warning
 from walrusmq.findings.placement import misplaced_topics, moves, racks, uneven_data, uneven_shares
 from walrusmq.findings.wording import command
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
     DescribeClusterResponse,
@@ -109,7 +108,7 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         what = f"node {node.node_id} has stepped aside: {node.disk_problem}"
         if is_awaited:
             what += ". Clients wait for it"
-        part = "disk" if _faulty_part(node) == FaultyPart.DISK else "network"
+        part = "disk" if node.faulty_part == FaultyPart.DISK else "network"
         return problem(what, f"check the {part}. The node comes back by itself once that works")
 
     if node.is_abstaining:
@@ -136,14 +135,6 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
     if node.state == "dead" and cluster.copies.feature_level != UNKNOWN and not outage(cluster.copies):
         advice += ". Other nodes have copies of all its records"
     return problem(what, advice)
-
-
-def _faulty_part(node: NodeDetails) -> int:
-    if node.faulty_part != FaultyPart.NONE:
-        return node.faulty_part
-
-    # The answer has come from or through a node of 0.7.0 or older, which passes on only the text.
-    return FaultyPart.DISK if node.disk_problem.startswith("the disk") else FaultyPart.NETWORK
 
 
 def broken_links(cluster: DescribeClusterResponse) -> list[Finding]:
@@ -200,7 +191,7 @@ def replicas(cluster: DescribeClusterResponse) -> list[Finding]:
 def single_copies(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report the topics that have one replica, although the cluster could give them more."""
     names = cluster.copies.single_copy_topics
-    if not names or len(cluster.details) < USUAL_REPLICAS or cluster.copies.feature_level < Feature.REPLICATION.level:
+    if not names or len(cluster.details) < USUAL_REPLICAS:
         return []
 
     total = cluster.copies.single_copy_topic_count
@@ -261,14 +252,13 @@ def feature_level(cluster: DescribeClusterResponse) -> list[Finding]:
     if level == UNKNOWN or level >= highest:
         return []
 
-    effect = ", so every segment has one copy" if level < Feature.REPLICATION.level else ""
     old = [node for node in nodes if node.highest_feature_level < highest]
     if not old:
         what = f"the feature level is held back at {level}, although all nodes support {highest}"
-        return [warning(what + effect, "unset feature.level.max, once you won't downgrade any more")]
+        return [warning(what, "unset feature.level.max, once you won't downgrade any more")]
 
     what = f"the feature level is held back at {level} by node{'s' if len(old) > 1 else ''} {_ids(old)}"
-    return [warning(what + effect, f"upgrade or remove them, and the level rises to {highest}")]
+    return [warning(what, f"upgrade or remove them, and the level rises to {highest}")]
 
 
 def slow_disks(cluster: DescribeClusterResponse) -> list[Finding]:

@@ -7,11 +7,9 @@ from collections.abc import Iterable
 
 from walrusmq.findings.finding import Finding, ok, warning
 from walrusmq.findings.wording import command, printable
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterResponse, NodeDetails, UnevenShare
 from walrusmq.runtime.text.plurals import counted, some_of
 
-BALANCING_LEVEL = Feature.BALANCED_PLACEMENT.level
 SAFE_RACKS = 3
 """With fewer racks, one of them has at least half of the voters."""
 PATIENT_CHECKS = 2
@@ -97,8 +95,6 @@ def _writes_without(rack: str, cluster: DescribeClusterResponse, rack_count: int
 def _advice_on_voters(cluster: DescribeClusterResponse, rack_count: int) -> str:
     if rack_count < SAFE_RACKS:
         return "spread the nodes over three racks or more, with about as many nodes in each"
-    if cluster.copies.feature_level < BALANCING_LEVEL:
-        return f"voters are chosen by rack from feature level {BALANCING_LEVEL}: upgrade, and unset feature.level.max"
 
     additions = Counter(cluster.copies.placement.racks_to_grow)
     if additions:
@@ -124,7 +120,7 @@ def misplaced_topics(cluster: DescribeClusterResponse) -> list[Finding]:
     placement = cluster.copies.placement
     findings = []
 
-    if (topics := placement.misplaced_by_hand).names and cluster.copies.feature_level >= BALANCING_LEVEL:
+    if (topics := placement.misplaced_by_hand).names:
         what = (
             "these compacted topics are spread unevenly over the nodes or racks, and stay so, because they were "
             f"assigned by hand or created before 0.7.0: {some_of(topics.names, topics.total)}"
@@ -149,7 +145,7 @@ def misplaced_topics(cluster: DescribeClusterResponse) -> list[Finding]:
 
 def _is_balancing(cluster: DescribeClusterResponse) -> bool:
     """Whether the balancer is at work, or has yet to look at the present nodes."""
-    if not cluster.copies.placement.is_balancing_on or cluster.copies.feature_level < BALANCING_LEVEL:
+    if not cluster.copies.placement.is_balancing_on:
         return False
     if any(node.state != "live" for node in cluster.details):
         return False
@@ -161,7 +157,7 @@ def _is_balancing(cluster: DescribeClusterResponse) -> bool:
 def uneven_shares(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report the nodes that stay far from their shares of the leaders or replicas."""
     is_on = cluster.copies.placement.is_balancing_on
-    if cluster.copies.feature_level < BALANCING_LEVEL or _is_balancing(cluster):
+    if _is_balancing(cluster):
         return []
 
     # Busy partitions bunch up and spread again as they rotate.

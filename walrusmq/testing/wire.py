@@ -159,7 +159,7 @@ class OverTheWire(Contents):
 
 @contextmanager
 def _if_offered() -> Iterator[None]:
-    """An older node has no transactions."""
+    """Another kind of broker may not list transactions."""
     try:
         yield
     except ConnectError as error:

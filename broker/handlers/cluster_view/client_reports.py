@@ -5,7 +5,6 @@ from __future__ import annotations
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.protocol.errors import BrokerNotAvailable
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
 
@@ -13,13 +12,8 @@ TIMEOUT_MS = 5000
 """How long another node may take to list a page of its clients."""
 
 
-def can_report(node: Services, node_id: int) -> bool:
-    """Whether the feature level allows asking that node."""
-    return node_id == node.me.node_id or node.image.supports(Feature.CLIENT_LISTS)
-
-
 async def client_report(node: Services, query: ClientQuery, user: Client) -> ClientReport:
-    """The answer of the node that the query names. Check `can_report` first. Raises KafkaError, TransportError."""
+    """The answer of the node that the query names. Raises KafkaError, TransportError."""
     if query.node_id != node.me.node_id and not node.image.is_live(query.node_id):
         raise BrokerNotAvailable(f"node {query.node_id} isn't live")
 

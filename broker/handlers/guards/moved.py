@@ -21,7 +21,6 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S, wait_while
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Function, Outcome, Route, when_ready
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.offset_commit import OffsetCommitResponse
 from walrusmq.runtime.timing.time_slicer import Steps, run_to_end
 
@@ -186,7 +185,7 @@ class _Question:
         node = self._context.node
         if getattr(self._request, "is_direct", False):
             return False
-        return node.image.supports(Feature.FORWARDED_ANSWERS) and node.store.resources.lease.is_valid
+        return node.store.resources.lease.is_valid
 
     async def _has_moved(self) -> bool:
         """Whether a move explains the refusal. A failing disk or an outage gives the same error codes."""

@@ -16,7 +16,6 @@ from walrusmq.broker.handlers.records.stale_clients import epoch_to_check
 from walrusmq.broker.handlers.records.subscription import WantedPartition
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.follower.consumer_reads import FollowedPartition
 
 LEADER_SELECTOR = "LeaderSelector"
@@ -28,8 +27,7 @@ def reads_by_rack(context: Context) -> bool:
     """Whether this node takes a consumer's rack into account."""
     settings = context.node.settings
     selector = (settings.replica_selector_class or "").rpartition(".")[2]
-    is_on = settings.broker_rack is not None and selector != LEADER_SELECTOR
-    return is_on and context.node.image.supports(Feature.FOLLOWER_READS)
+    return settings.broker_rack is not None and selector != LEADER_SELECTOR
 
 
 def classify_rack(rack: str, context: Context) -> str:

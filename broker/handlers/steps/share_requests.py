@@ -14,7 +14,6 @@ from walrusmq.broker.shares.deliveries import FetchingMember
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import acknowledgements_of
 from walrusmq.protocol.errors import ErrorCode, InvalidRecordState, InvalidRequest, KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 from walrusmq.runtime.timing.time_slicer import Steps
@@ -35,7 +34,6 @@ NEEDS = (
 
 def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
     """Check a request, and open or update its session. Closing a session is left to the caller. Raises KafkaError."""
-    context.require_feature(Feature.SHARE_GROUPS)
     group_id = request.group_id
     member_id = request.member_id
     epoch = request.share_session_epoch

@@ -9,15 +9,13 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.transactions.coordinator import Client, TransactionCoordinator
 from walrusmq.protocol.errors import ErrorCode, KafkaError
-from walrusmq.protocol.features import Feature
 
 #: Kafka Streams gives the producer of each thread a client id with this ending.
 _STREAMS_PRODUCER = re.compile(r"-StreamThread-[0-9]{1,10}-producer\Z")
 
 
 async def coordinator_for(transactional_id: str, context: Context) -> TransactionCoordinator:
-    """This node's coordinator, once a failover of the id's partition is over. Raises UnsupportedVersion."""
-    context.require_feature(Feature.TRANSACTIONS)
+    """This node's coordinator, once a failover of the id's partition is over."""
     await context.node.failovers.wait_for(state_partition(context.node.image, TRANSACTIONS_TOPIC, transactional_id))
     return context.node.transactions()
 

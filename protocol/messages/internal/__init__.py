@@ -1,4 +1,4 @@
-"""The APIs between nodes on ``internal.listen``, by their keys. These begin at 10000.
+"""The APIs between nodes on ``internal.listen``, by their keys. These begin at 10000. 10017 and 10018 are retired.
 
 They are framed like Kafka's flexible versions, with request header 2 and response header 1. Responses may come in any
 order, and are matched by correlation id. The internal port serves only these APIs, and client ports never do.
@@ -29,7 +29,7 @@ class Purpose(IntEnum):
     JOIN = 3
     """A node that isn't a member yet asks to become one; it may have no id."""
     STREAM = 4
-    """Batches for followers, and the closing of replicated segments. Older nodes don't support this purpose."""
+    """Batches for followers, and the closing of replicated segments."""
 
 
 FIRST_VERSION = 0
@@ -91,8 +91,6 @@ INTERNAL_API_BY_KEY: dict[int, InternalApi] = {
         InternalApi(10014, "ReadSegment", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10015, "FindTimestamp", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10016, "RollOver", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
-        InternalApi(10017, "CopySegment", 0, LAST_VERSION, frozenset({Purpose.BULK})),
-        InternalApi(10018, "EmptyNode", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
         InternalApi(10019, "DescribeActivity", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10020, "DescribeRecordTimes", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10021, "ReadCopy", 0, LAST_VERSION, frozenset({Purpose.BULK})),

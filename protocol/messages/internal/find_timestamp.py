@@ -23,7 +23,7 @@ class FindTimestampRequest(Request["FindTimestampResponse"]):
 class FindTimestampResponse:
     """``offset`` is -1 if the segment has no such record.
 
-    If ``start_offset`` is the segment's end, ``written_ms`` is the file's modification time. Older nodes omit it.
+    If ``start_offset`` is the segment's end, ``written_ms`` is the file's modification time.
     """
 
     error_code: int = field(Int16, "0+")

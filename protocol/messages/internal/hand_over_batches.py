@@ -67,9 +67,9 @@ class HandOverBatchesRequest(Request["HandOverBatchesResponse"]):
     batches: list[HandedOverBatch] = field(Array(HandedOverBatch), "0+")
     early_batch: EarlyBatch | None = field(EarlyBatch, "0+", tag=0, nullable="0+", default=None)
     leader_epoch: int = field(Int32, "0+", tag=1, default=-1)
-    """The receiver takes the batches only while it leads in this epoch. Older nodes neither send nor check it."""
+    """The receiver takes the batches only while it leads in this epoch."""
     partitions: list[PartitionBatches] = field(Array(PartitionBatches), "0+", tag=2)
-    """From feature level 5 on: the batches of several partitions, in place of the fields above."""
+    """The batches by partition. Nodes before 0.14.0 send a single partition in the fields above instead."""
 
 
 @struct
@@ -109,6 +109,6 @@ class HandOverBatchesResponse:
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     outcomes: list[BatchOutcome] = field(Array(BatchOutcome), "0+")
     has_none_earlier: bool = field(Bool, "0+", tag=0)
-    """The answer about ``early_batch``. Older nodes leave it out."""
+    """The answer about ``early_batch``."""
     partitions: list[PartitionOutcomes] = field(Array(PartitionOutcomes), "0+", tag=1)
     """One for each of the request's ``partitions``."""

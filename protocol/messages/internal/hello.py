@@ -70,7 +70,7 @@ class HelloResponse:
 
     ``version`` is the negotiated protocol version. After an error, only the range of versions is meaningful. If the
     node has generated its own secret, ``secret_path`` is that secret's file, and ``secret_fingerprint`` is its
-    fingerprint.
+    fingerprint. ``has_gate`` is set from 0.14.0 on: such a node serves nothing below feature level 10.
     """
 
     error_code: int = field(Int16, "0+")
@@ -86,3 +86,4 @@ class HelloResponse:
     nonce: bytes = field(Bytes, "0+")
     secret_path: str | None = field(String, "0+", tag=0, nullable="0+", default=None)
     secret_fingerprint: bytes = field(Bytes, "0+", tag=1)
+    has_gate: bool = field(Bool, "0+", tag=2)

@@ -19,6 +19,7 @@ from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.stepping_aside import Fault
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, MarkLeaving, RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import NodeInUse, StaleIncarnation
 from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.node_parts import BalanceProgress
@@ -27,7 +28,6 @@ from walrusmq.consensus.raft.errors import ChangeRefused
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NotJoined, NotSent, OutcomeUnknown, TransportError
 from walrusmq.protocol.errors import ErrorCode, UnsupportedVersion
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_cluster import FaultyPart, NodeDetails
 from walrusmq.protocol.messages.internal.describe_members import NEVER, DescribeMembersResponse, MemberState
 from walrusmq.protocol.messages.internal.describe_node import (

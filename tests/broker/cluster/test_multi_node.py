@@ -10,10 +10,10 @@ from walrusmq.broker.cluster import multi_node
 from walrusmq.broker.cluster.errors import DuplicateBrokerRegistration
 from walrusmq.broker.cluster.multi_node import MultiNode
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
 

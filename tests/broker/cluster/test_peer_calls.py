@@ -9,13 +9,13 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.cluster import peer_calls
 from walrusmq.broker.cluster.peer_calls import Peers
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.consensus.transport.hello import HelloIdentity
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
 from walrusmq.runtime.network.address import Address

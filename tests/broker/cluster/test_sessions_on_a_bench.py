@@ -19,6 +19,7 @@ from walrusmq.broker.cluster.registration import Registration, end_draining
 from walrusmq.broker.cluster.stepping_aside import NO_REPLICATION, SteppingAside
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, Loss, LostSegment, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import FeatureLevelRefused, NodeRemoved, StaleIncarnation
 from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.metadata.refusals import ProtectionMissing
@@ -26,7 +27,6 @@ from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.types import NOBODY, AppendRequest, TimeoutNow, VoteRequest
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 
 LEASES = {"lease_ms": 2000, "lease_margin_ms": 500}

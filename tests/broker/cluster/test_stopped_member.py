@@ -13,11 +13,11 @@ from walrusmq.broker.cluster.lost_majority import Loss, NotRecoverable, StoppedM
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.command_encoding import decode_command
 from walrusmq.broker.metadata.commands import ForgetTails, MoveLogStart, MoveSegment
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.raft.configuration import decode_configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
-from walrusmq.protocol.features import Feature
 
 
 class Folder:

@@ -31,6 +31,7 @@ from support.nodes.sealed_replicas import (
 from support.waiting import PATIENCE_S, until
 from support.wire.producing import put_batch
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node import Node
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
@@ -42,7 +43,6 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS, PartitionFolder
 from walrusmq.segments.rollover_reason import RolloverReason

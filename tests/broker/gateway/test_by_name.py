@@ -7,11 +7,11 @@ from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, now_ms, res
 
 from walrusmq.broker.gateway.by_name import MAX_LISTING_ROUNDS
 from walrusmq.broker.metadata.commands import ResourceType
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import API_BY_KEY, offset_commit, offset_fetch, txn_offset_commit
 from walrusmq.protocol.messages import add_partitions_to_txn as adding
 from walrusmq.protocol.messages import alter_replica_log_dirs as moving

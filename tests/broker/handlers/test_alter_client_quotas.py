@@ -12,9 +12,9 @@ from walrusmq.broker.handlers.alter_client_quotas import (
     _limits,
     alter_client_quotas,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.quotas import DEFAULT, REMOVED, Entity
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.alter_client_quotas import AlterClientQuotasRequest, EntryData, OpData
 from walrusmq.protocol.messages.describe_client_quotas import EntityData
 

@@ -8,10 +8,10 @@ from support.timing.long_leases import LONG_LEASES
 from support.wire.group_members import commit, committed, join_request, loaded, make_coordinator
 
 from walrusmq import Acl
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import offset_delete
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest

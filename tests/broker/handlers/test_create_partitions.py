@@ -11,9 +11,9 @@ from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce,
 
 from walrusmq.broker.handlers.create_partitions import create_partitions
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, InvalidPartitions
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.create_partitions import (
     CreatePartitionsAssignment,
     CreatePartitionsRequest,

@@ -11,11 +11,11 @@ import pytest
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.describe_configs import describe_configs
 from walrusmq.broker.metadata.commands import AUTO_REPLICAS
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,

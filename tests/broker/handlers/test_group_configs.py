@@ -6,11 +6,11 @@ from support.nodes.embedded import Wire, running_node
 from walrusmq.broker.metadata import appliers
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.group_configs import SESSION_TIMEOUT, number
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolation
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import incremental_alter_configs as single
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.list_config_resources import ListConfigResourcesRequest

@@ -11,9 +11,9 @@ from support.wire.group_members import commit, join_request, loaded, make_coordi
 
 from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
 from walrusmq.broker.groups.share.share_state import RecordState, ShareKey, StoredRun
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages import alter_share_group_offsets as alters
 from walrusmq.protocol.messages import delete_share_group_offsets as deletes
 from walrusmq.protocol.messages import describe_share_group_offsets as describes

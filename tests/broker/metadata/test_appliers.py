@@ -7,11 +7,11 @@ from support.metadata.image_commands import Applied, create, register, topic_id
 
 from walrusmq.broker.metadata import appliers, commands
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, Loss, NamedValue, ResourceType, SetConfigs, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.refusals import NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, StoreLineage
 from walrusmq.protocol.errors import InvalidRequest, OffsetOutOfRange, PolicyViolation
-from walrusmq.protocol.features import Feature
 
 T = topic_id(1)
 

@@ -5,9 +5,9 @@ from support.metadata.image_commands import register
 
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, UnregisterNode
 from walrusmq.broker.metadata.feature_levels import FeatureLevels, highest_level, raise_level_past_dead_nodes
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.features import Feature
 
 PROFILE = NodeProfile(protections=["authorizer"])
 PROFILES_LEVEL = Feature.CLUSTER_SETTINGS.level

@@ -20,11 +20,11 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetFeatureLevel,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, StaleIncarnation, StaleRollover
 from walrusmq.broker.metadata.members import confirmations, min_insync
 from walrusmq.broker.placement.members import wanted_members
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason
 

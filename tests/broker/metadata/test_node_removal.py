@@ -7,10 +7,10 @@ from support.metadata.image_check import check_image
 from support.metadata.image_commands import Applied, create, register, roll, topic_id
 
 from walrusmq.broker.metadata.commands import EndSession, Loss, RemoveNode, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.broker.metadata.node_removal import GAP_OFFSETS
-from walrusmq.protocol.features import Feature
 
 
 def cluster(*assigned: int) -> Applied:

@@ -3,9 +3,9 @@
 import pytest
 from support.metadata.handler_fakes import FakeNode
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.quotas import DEFAULT, REMOVED, Entity, SetQuotas, saved_entity, set_quotas
 from walrusmq.protocol.errors import PolicyViolation
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import run_to_end
 
 

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 
 LOGS = sorted((Path(__file__).parents[2] / "data/metadata_logs").glob("*.jsonl"))
 

@@ -22,6 +22,7 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     SetHolders,
 )
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key, tail_key
@@ -33,7 +34,6 @@ from walrusmq.broker.metadata.tails import (
     held_from,
     with_aborts_of,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment
 
 FOLDER = "cluster-0123456789ab"

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
     SCHEMAS_TOPIC,
@@ -24,7 +25,6 @@ from walrusmq.broker.placement.members import assigned_with
 from walrusmq.broker.placement.topic_planner import TopicPlanner
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import ErrorCode, InvalidTopic, KafkaError, PolicyViolation
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,

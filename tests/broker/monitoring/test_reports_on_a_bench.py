@@ -11,12 +11,12 @@ from support.nodes.reports import Viewer, services_of
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, AssignPartition, MarkLeaving
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.monitoring import own_findings
 from walrusmq.broker.monitoring.busy_clients import describe_load
 from walrusmq.broker.monitoring.catching_up import CHECKING, CatchingUp, MissingReplicas, lacking_on
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.server.encryption import EXPIRY_WARNING_S
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.clients import BusyClient, NodeLoad
 from walrusmq.runtime.disk.disk_health import LOG_FAULT
 from walrusmq.runtime.disk.disk_space import DiskSpace

@@ -8,13 +8,13 @@ import pytest
 from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.metadata.commands import DeleteTopic, SetHolders
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.backlog import SEALED_BYTES, SEALS_AT_ONCE, TAILS_AT_ONCE, Backlog
 from walrusmq.broker.object_store.health import Health
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing import clocks
 from walrusmq.segments.sealed.local_segments import LocalSegment
 

@@ -11,6 +11,7 @@ from support.external.buckets import MemoryBucket
 from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import ClaimStore, MissFolder, segment_key, tail_key
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.object_store import claim, downloads, old_folders, turns
@@ -23,7 +24,6 @@ from walrusmq.broker.object_store.old_folders import OldFolders, original_of, wh
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName
 from walrusmq.broker.object_store.sweeper import Sweeper
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.crc import crc32c
 
 URL = "file:///store"

@@ -7,6 +7,7 @@ import pytest
 from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import BalanceProgress
 from walrusmq.broker.partitions.rebalancing import Rebalancing
@@ -19,7 +20,6 @@ from walrusmq.protocol.errors import (
     RequestTimedOut,
     UnknownTopicId,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeResponse
 from walrusmq.runtime.timing import clocks
 

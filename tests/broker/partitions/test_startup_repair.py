@@ -10,12 +10,12 @@ from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.commands import AllocateProducerIds, DeleteTopic, RaiseFloors, RolloverSegment
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import EPOCH_MS, offset_beyond
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.partitions import found_segments
 from walrusmq.broker.partitions.found_segments import MAX_FAILURES, MOVE_ADVICE, SKIPPED_PRODUCER_IDS, StartupRepair
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.restarts.verdict import Finding, FolderVerdict
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenTransaction, SealedSegment

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from support.metadata.made_up_images import image_with
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.placement.holders import allowed_crowding, emergency_holders, nearest_first, placement_key
 from walrusmq.broker.placement.safety import Safety
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import LogConfig
 
 RACKS = "aabbcc"

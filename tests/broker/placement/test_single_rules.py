@@ -7,6 +7,7 @@ import pytest
 from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.metadata.commands import MarkBalanced, MarkLeaving, NewPartition
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.placement import balance, relief
 from walrusmq.broker.placement.balance import Balance, Move, Plan
@@ -34,7 +35,6 @@ from walrusmq.broker.placement.replica_loads import SMALL_BYTES, Assignment, is_
 from walrusmq.broker.placement.survey import survey
 from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.disk.disk_space import FULL_BYTES, DiskSpace
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.rollover_reason import RolloverReason

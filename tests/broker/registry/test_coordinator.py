@@ -13,11 +13,11 @@ from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.coordination.state_log import UnknownOutcome
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.registry import coordinator
 from walrusmq.broker.registry.errors import Code
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.protocol import errors
-from walrusmq.protocol.features import Feature
 
 VERSIONS = "/subjects/s/versions"
 NEW = ("POST", VERSIONS, avro("a", "b"))

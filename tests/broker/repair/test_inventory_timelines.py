@@ -8,12 +8,12 @@ import pytest
 from support.metadata.image_commands import compact, move, topic_id
 
 from walrusmq.broker.metadata.commands import DeleteTopic, MarkLeaving, MoveLogStart
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.repair import inventory
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.kept_logs import KeptLogs
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.protocol.errors import ReplicaNotAvailable
-from walrusmq.protocol.features import Feature
 
 ONE = topic_id(1)
 NAME = SegmentName(ONE, 0, 1)

@@ -26,12 +26,12 @@ from support.nodes.sealed_replicas import (
 from support.seeds import seeds
 from support.waiting import PATIENCE_S
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.placement.relief import ReplicaMove
 from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, ReplicaNotAvailable, RequestTimedOut, UnknownTopicId
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest

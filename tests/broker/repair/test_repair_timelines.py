@@ -9,6 +9,7 @@ from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.commands import AssignPartition, DeleteTopic, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.placement.relief import ReplicaMove
 from walrusmq.broker.repair.before_replication import BeforeReplication
@@ -31,7 +32,6 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest

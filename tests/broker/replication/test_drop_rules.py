@@ -8,10 +8,10 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import DeleteTopic
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.replication import drops
 from walrusmq.broker.replication.drops import Drops
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.segments.log_config import LogConfig
 
 ONE = topic_id(1)

@@ -9,13 +9,13 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import DeleteTopic, Drop, DropFollowers, Loss, MoveLogStart
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import ORIGIN_MS
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.pacing.ranked_slots import RankedSlots
 from walrusmq.broker.replication import failover
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, NotEnoughReplicas
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.close_segments import Answer
 from walrusmq.runtime.timing import clocks
 from walrusmq.segments.log_config import LogConfig

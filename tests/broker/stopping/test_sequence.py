@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from walrusmq.broker.lifecycle import Phase
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.stopping import controlled_shutdown, draining, last_upload, sequence
 from walrusmq.protocol.errors import BrokerNotAvailable
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.internal.last_upload import LastUploadRequest
 
 STORE_S = 4.0

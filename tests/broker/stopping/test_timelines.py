@@ -9,12 +9,12 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.cluster.majority import Majority
 from walrusmq.broker.lifecycle import Phase
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.stopping.controlled_shutdown import ControlledShutdown
 from walrusmq.broker.stopping.draining import Drain, count_dependent_partitions
 from walrusmq.broker.stopping.partition_mover import IN_USE_MS, PartitionMover, is_in_use, may_move
 from walrusmq.protocol.errors import RequestTimedOut
-from walrusmq.protocol.features import Feature
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.rollover_reason import RolloverReason

@@ -14,8 +14,8 @@ from support.seeds import seeds
 from support.segments.journaled import Journaled
 from support.segments.segment_stores import TOPIC_ID, acknowledged
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.log import journal_files
 from walrusmq.segments.log.partition_folder import LOG

@@ -54,7 +54,6 @@ no_majority_left = ShortWaits(
     {
         "walrusmq.broker.stopping.sequence.MOVE_ACTIVE_S": MOMENT_S,
         "walrusmq.broker.stopping.sequence.MARK_S": MOMENT_S,
-        "walrusmq.broker.stopping.last_upload.QUIET_S": MOMENT_S,
         "walrusmq.broker.stopping.sequence.ROLLOVERS_GRACE_S": MOMENT_S,
         "walrusmq.broker.stopping.sequence.LEAVE_TIMEOUT_S": MOMENT_S,
         "walrusmq.broker.settings.store_settings.STORE_STOP_S": LAST_SNAPSHOT_S + MOMENT_S,

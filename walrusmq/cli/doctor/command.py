@@ -14,7 +14,6 @@ from walrusmq import __version__
 from walrusmq._extras import the_extra
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
-from walrusmq.cli.doctor.client_checks import check_applications
 from walrusmq.cli.doctor.login_checks import advice_for, described_login, is_exposed
 from walrusmq.cli.doctor.tls_checks import HandshakeResult, served_by, tls_advice
 from walrusmq.cli.nodes.listing import described
@@ -29,7 +28,6 @@ from walrusmq.findings.cluster import about_cluster, states
 from walrusmq.findings.finding import Finding, Verdict, from_wire, ok, problem, warning, worst_first
 from walrusmq.findings.nodes import NodeFacts, about_nodes, clock_ahead_ms
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
@@ -147,29 +145,21 @@ async def _check_cluster(admin: Admin, bootstrap: Servers) -> AsyncIterator[list
     findings, examined = await _check_nodes(admin, cluster, bootstrap)
     yield findings
 
-    # Listing transactions and clients from here needs an answer from every node.
-    level = cluster.copies.feature_level
-    is_whole = level >= Feature.TRANSACTIONS.level and not states(cluster) and not _has_problem(findings)
-    if is_whole:
+    if cluster.copies.feature_level == UNKNOWN:  # another kind of broker
+        return
+
+    if not states(cluster) and not _has_problem(findings):  # listing transactions needs an answer from every node
         yield await _transactions(admin)
-
-    from_inside = None if level == UNKNOWN else await _ask_for_warnings(admin, examined)
-    if from_inside is not None:
-        yield from_inside
-    elif is_whole:
-        yield await check_applications(admin)
+    yield await _ask_for_warnings(admin, examined)
 
 
-async def _ask_for_warnings(admin: Admin, examined: list[int]) -> list[Finding] | None:
-    """The findings that only nodes can make, or None if the node that answers is too old to make any."""
+async def _ask_for_warnings(admin: Admin, examined: list[int]) -> list[Finding]:
+    """The findings that only nodes can make."""
     request = DescribeClusterRequest(diagnoses=True, examined_nodes=examined, explains_settings=True)
     try:
         response = await admin.ask(request, node=examined[0] if examined else None)
     except ClientError as error:
         return [warning("load, producers and groups weren't checked", explained(error))]
-
-    if not response.is_diagnosed:
-        return None
 
     notes = [Finding(Verdict.GOOD, note.what, note.advice) for note in response.run_time_values]
     return from_wire(response.warnings) + notes
@@ -204,7 +194,7 @@ async def _check_nodes(
     for node in (await admin.describe_cluster()).nodes:
         try:
             facts = await _examine(admin, node)
-            if cluster.copies.feature_level >= Feature.SECURITY.level:
+            if cluster.copies.feature_level != UNKNOWN:
                 facts.enforces_acls = await _enforces_acls(admin, node)
         except ClientError as error:
             findings.append(problem(f"node {node.node_id} can't be reached", explained(error)))

@@ -13,7 +13,6 @@ from walrusmq.cli.parsing.commands import Failed, command, json_option, show_res
 from walrusmq.cli.topics.rollover import TIMEOUT_MS, refused_changes
 from walrusmq.cli.topics.state import partitions_of
 from walrusmq.client.network.servers import Servers
-from walrusmq.findings.placement import BALANCING_LEVEL
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
 
@@ -40,8 +39,6 @@ async def balance(topics: tuple[str, ...], takes_all: bool, as_json: bool, boots
     async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
         await walrusmq_nodes(admin)
         copies = (await described(admin)).copies
-        if copies.feature_level < BALANCING_LEVEL:  # an older node would take the request for a cancellation
-            raise Failed(f"this needs feature level {BALANCING_LEVEL}: upgrade all nodes, and unset feature.level.max")
 
         for topic in topics or await admin.list_topics():
             is_automatic = await _release(admin, topic, may_be_pinned=takes_all)

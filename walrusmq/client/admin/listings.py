@@ -84,7 +84,7 @@ class Listing:
         if self._coverage.is_stated:
             return
 
-        # Kafka and older nodes name no shards. A shard is covered if a node that has answered has led it throughout.
+        # Kafka names no shards. A shard is covered if a node that has answered has led it throughout.
         before = await self._find_leaders()
         asked = await self._ask_nodes()
         after = await self._find_leaders()

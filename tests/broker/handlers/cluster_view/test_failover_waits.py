@@ -12,9 +12,9 @@ from walrusmq.broker.handlers.api_versions import api_versions
 from walrusmq.broker.handlers.cluster_view import failover_waits, listed_nodes
 from walrusmq.broker.handlers.metadata import metadata
 from walrusmq.broker.metadata.commands import CreateTopic, EndSession, NewPartition, RolloverSegment, SetFeatureLevel
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.protocol.errors import CoordinatorLoadInProgress
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.segments.rollover_reason import RolloverReason

@@ -7,8 +7,8 @@ from support.nodes.sharing import dropping, members_by_partition, sharing_node
 from support.waiting import until
 from support.wire.wire_sharer import ACCEPT, FOREVER_MS, RELEASE, RENEW, Sharer, acquired, configure, parts_of
 
+from walrusmq.broker.metadata.features import Feature
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.features import Feature
 from walrusmq.protocol.messages.share_acknowledge import (
     AcknowledgementBatch,
     AcknowledgePartition,

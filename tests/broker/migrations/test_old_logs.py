@@ -4,12 +4,12 @@ import pytest
 from support.disks.crash_disk import CrashDisk
 from support.segments.segment_stores import TOPIC_ID
 
+from walrusmq.broker.migrations.old_logs import add_empty_logs, mark_old_gaps
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.log.checkpoint import RecoveryPoint, write_clean_shutdown
 from walrusmq.segments.log.partition_folder import folder_name
 from walrusmq.segments.log.producer_files import producers_file
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
-from walrusmq.segments.restarts.old_logs import add_empty_logs, mark_old_gaps
 
 
 def log_with(*offsets):

@@ -1,8 +1,6 @@
-"""Preserves the topic defaults of a restored cluster, which came from the old nodes' settings. No I/O.
+"""Preserves the topic defaults of a restored snapshot from before feature level 9, which has no cluster values. No I/O.
 
-A value that the new node states wins, unless it would delete what the old cluster kept. The old values are the
-cluster's values in the snapshot. A snapshot from before `Feature.CLUSTER_SETTINGS` has none, and its cluster may be
-held at that level, so there each old value becomes a config of the topics that used it.
+Each old value becomes a config of the topics that used it.
 """
 
 from __future__ import annotations
@@ -10,56 +8,23 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.cluster_values import keeps_all_of
-from walrusmq.broker.metadata.own_profile import profile_of
-from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS
+from walrusmq.broker.restore.cluster_values import DECIDE_HISTORY, is_valid
 from walrusmq.broker.settings import SETTINGS
 from walrusmq.broker.settings.scopes import keeps_as_much
-from walrusmq.broker.settings.topic_configs import log_config, topic_defaults, validate
+from walrusmq.broker.settings.topic_configs import log_config, topic_defaults
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
-from walrusmq.protocol.errors import InvalidConfig
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
-
-DECIDE_HISTORY = (
-    "log.retention.ms",
-    "log.retention.bytes",
-    "log.cleanup.policy",
-    "log.cleaner.delete.retention.ms",
-    "log.cleaner.min.compaction.lag.ms",
-    "offsets.retention.minutes",
-)
-"""The settings by which a new node could delete what it has just restored."""
-
-
-def keep_cluster_values(image: ClusterImage, settings: Settings) -> NodeProfile:
-    """Merge the new node's values into the old cluster's, and return the profile that it will register.
-
-    Old values that don't concern existing data are dropped, such as a replication factor that one node can't meet.
-    """
-    values = {name: value for name, value in image.cluster_values.items() if value.keeps}
-    for config in TOPIC_CONFIGS.values():
-        old = image.cluster_values.get(config.node_config or config.name)
-        if old is not None and _is_valid(config.name, old.text):
-            values[old.name] = old
-
-    profile = profile_of(settings)
-    for own in profile.settings:
-        if own.name not in DECIDE_HISTORY or keeps_all_of(own, values.get(own.name)):
-            values[own.name] = own
-
-    image.cluster_values = values
-    return profile
 
 
 def keep_defaults(image: ClusterImage, old: Mapping[str, str], settings: Settings) -> Iterator[str]:
     """Set the old defaults on the topics that used them. Yields a warning for each such setting."""
     for name, new in topic_defaults(settings).items():
         is_given = settings.is_given(TOPIC_CONFIGS[name].node_config or name)
-        if name not in old or old[name] == new or not _is_valid(name, old[name]):
+        if name not in old or old[name] == new or not is_valid(name, old[name]):
             continue
         if is_given and not _keeps_less(name, new, old[name]):
             continue
@@ -111,12 +76,3 @@ def _keeps_less(name: str, new: str, old: str) -> bool:
 
     parse = TOPIC_CONFIGS[name].type.parse
     return not keeps_as_much(setting.keeps(parse(new)), setting.keeps(parse(old)))
-
-
-def _is_valid(name: str, text: str) -> bool:
-    """Whether this node accepts the value. For example, it may lack a compression codec that the old nodes had."""
-    try:
-        validate(name, text)
-    except InvalidConfig:
-        return False
-    return True

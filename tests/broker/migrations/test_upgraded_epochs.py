@@ -10,8 +10,8 @@ from support.nodes.embedded import Wire, batch_of, create_topic, produce, runnin
 from support.waiting import until
 from support.wire.reading import only_partition
 
-from walrusmq.broker.data_folder import LATER_NAMES
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, DeleteTopic
+from walrusmq.broker.migrations.old_folders import LATER_NAMES
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,

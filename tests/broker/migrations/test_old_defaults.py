@@ -8,10 +8,10 @@ from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.metadata.store_claim import segment_key
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.migrations.old_defaults import keep_defaults, keep_history
+from walrusmq.broker.migrations.old_snapshots import find_unlisted
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName
-from walrusmq.broker.restore.old_defaults import keep_defaults, keep_history
 from walrusmq.broker.restore.source import CLOCKS_APART_MS
-from walrusmq.broker.restore.staleness import find_unlisted
 
 WEEK = "604800000"
 

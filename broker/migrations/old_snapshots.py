@@ -1,9 +1,9 @@
-"""Tells which partitions of a snapshot are *stale*, which means older than the snapshot itself. No I/O."""
+"""Finds the *stale* partitions, which are older than their snapshot, if the snapshot doesn't list them. No I/O."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.store_claim import begun_at
@@ -12,7 +12,7 @@ from walrusmq.broker.object_store.stale_partitions import last_stored_ms
 from walrusmq.broker.restore.source import CLOCKS_APART_MS
 
 if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+    from walrusmq.broker.metadata.image import TopicImage
     from walrusmq.broker.restore.later_segments import UnreferencedObject
     from walrusmq.broker.restore.source import Source
 
@@ -44,17 +44,3 @@ def _is_older(found: UnreferencedObject, source: Source) -> bool:
         return True
 
     return begun_at(found.key) <= source.name.log_index and found.modified_ms < source.name.taken_ms - CLOCKS_APART_MS
-
-
-def is_gap_recovered(stale: StalePartition, partition: PartitionImage, unreadable: Container[str]) -> bool:
-    """Whether the restore has found all that the snapshot lacks, in segments that compaction hasn't changed."""
-    offset = stale.first_offset
-    for segment in partition.sealed:
-        if segment.end_offset <= offset or offset >= stale.end_offset:
-            continue
-
-        is_readable = segment.stored_key and segment.stored_key not in unreadable
-        if segment.generation or segment.first_offset > offset or not is_readable:
-            return False
-        offset = segment.end_offset
-    return offset >= stale.end_offset
