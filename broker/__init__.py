@@ -14,8 +14,9 @@
   ``shares`` delivers records to share groups, and writes dead letters. ``registry`` stores schemas.
 - ``cluster`` handles the node's membership, and ``metadata`` holds the cluster's state. ``placement`` decides where
   things go. ``settings`` loads the configuration, and ``data_folder`` locks and identifies the node's folder.
+- ``migrations`` opens the data of earlier releases.
 
-Each package's ``__init__.py`` says what its files do. ``setting_names`` keeps an import of the first release working.
+Each package's ``__init__.py`` says what its files do.
 
 All layers may use ``pacing``, the regular expressions of ``re2``, and the node's ``lifecycle``. Parts that may never be
 needed are imported and built ``on_demand``.

@@ -12,6 +12,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Collection
 from itertools import islice
 
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.broker.coordination.effects import Effect, Write
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.group import Group
@@ -36,7 +37,7 @@ class ResetFences:
     def __init__(self, effects: deque[Effect]) -> None:
         self.under_way: set[str] = set()
         """The groups that are being reset. They take no commits."""
-        self.begun: dict[str, object] = {}
+        self.begun: BoundedDict[str, object] = BoundedDict(MAX_RESETS_KEPT)
         """A token for the last reset of each group that was reset lately, so that a commit can notice a new one."""
         self._effects = effects
         self._fences: dict[str, ResetFenceValue] = {}
@@ -78,10 +79,7 @@ class ResetFences:
         self.under_way.add(group_id)
         self._joins_alone.pop(group_id, None)
 
-        self.begun.pop(group_id, None)
         self.begun[group_id] = object()
-        if len(self.begun) > MAX_RESETS_KEPT:
-            del self.begun[next(iter(self.begun))]
 
     def check_commit(self, group_id: str) -> None:
         """Raise UnknownMemberId during a reset. With an error that allows a retry, the commit would come back."""

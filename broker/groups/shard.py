@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, OldConnection, Pause, Reply, Work, Write
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.assigned.assigned_group import CONSUMER_GROUP_BYTES, AssignedGroup
@@ -110,7 +111,7 @@ class GroupShard:
         self.made_ms = now_ms
         self._taken_over_ms = 0
         """When this node began to load the shard; 0 if there was nothing to load."""
-        self._newest_connections_ms: dict[int, float] = {}
+        self._newest_connections_ms: BoundedDict[int, float] = BoundedDict(MAX_CONNECTIONS_KEPT)
         """When each producer opened its newest connection, by producer id. The least recently used comes first."""
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
@@ -376,10 +377,7 @@ class GroupShard:
         newest = self._newest_connections_ms
         if connected_ms < newest.get(producer_id, self._taken_over_ms):
             raise OldConnection("the producer may have given up this commit, and begun its next transaction")
-        newest.pop(producer_id, None)
         newest[producer_id] = connected_ms
-        if len(newest) > MAX_CONNECTIONS_KEPT:
-            del newest[next(iter(newest))]
 
     def end_transaction(self, marker: Marker, to: object) -> None:
         """Store a marker, and reply once it has been applied."""

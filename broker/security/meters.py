@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from typing import NamedTuple
 
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.broker.metadata.quotas import DEFAULT, Entity, Quotas
 
 PRODUCER_BYTE_RATE = "producer_byte_rate"
@@ -41,16 +41,14 @@ class Meters:
     """One node's meters. A meter is the time at which a client would have transferred its bytes at the allowed rate."""
 
     def __init__(self) -> None:
-        self._paid_at_s: OrderedDict[int, float] = OrderedDict()
+        self._paid_at_s: BoundedDict[int, float] = BoundedDict(MAX_METERS)
 
     def __len__(self) -> int:
         return len(self._paid_at_s)
 
     def charge(self, quota: Quota, size_bytes: int, now_s: float) -> float:
         """Count bytes, and return how many seconds the client must pause."""
-        paid_at_s = max(self._paid_at_s.pop(quota.meter, now_s), now_s) + size_bytes / quota.bytes_per_s
-        if len(self._paid_at_s) >= MAX_METERS:
-            self._paid_at_s.popitem(last=False)
+        paid_at_s = max(self._paid_at_s.get(quota.meter, now_s), now_s) + size_bytes / quota.bytes_per_s
         self._paid_at_s[quota.meter] = paid_at_s
         return self.pause_s(quota, now_s)
 

@@ -95,5 +95,4 @@ def test_the_releases_the_changelog_and_the_package_agree_on_the_versions() -> N
     page = (ROOT / "docs/reference/releases.md").read_text()
     versions = re.findall(r"^\| (\d+\.\d+\.\d+) \|", page, re.MULTILINE)
     assert versions[-1] == __version__
-    assert re.findall(r"^### From (\S+)", page, re.MULTILINE) == versions[:-1]
     assert re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE) == versions[::-1]

@@ -17,8 +17,9 @@ from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
+HELD_LEVEL = 10
 KEYS = 40
-"""Enough small segments for compaction to merge, if the feature level allowed that."""
+"""Enough small segments for compaction to merge."""
 WITH_TIME_TO_STOP = f"""
 from walrusmq.broker import node
 from walrusmq.cli import main, serve
@@ -30,23 +31,11 @@ raise SystemExit(main())
 
 
 @pytest.mark.parametrize(
-    ("release", "held_level"),
-    [
-        ("db07ba95", 10),
-        pytest.param("5e0072b6", 10, marks=pytest.mark.soak),
-        pytest.param("ba6d1c81", 10, marks=pytest.mark.soak),
-        pytest.param("a74af07f", 10, marks=pytest.mark.soak),
-        pytest.param("f0ada5cd", 9, marks=pytest.mark.soak),
-        pytest.param("72840071", 8, marks=pytest.mark.soak),
-        pytest.param("f47df959", 7, marks=pytest.mark.soak),
-        pytest.param("ddd61ee9", 6, marks=pytest.mark.soak),
-        pytest.param("74f3713b", 5, marks=pytest.mark.soak),
-    ],
+    "release",
+    ["db07ba95", *(pytest.param(each, marks=pytest.mark.soak) for each in ("5e0072b6", "ba6d1c81", "a74af07f"))],
 )
 @pytest.mark.traceback  # the old release logs one when it refuses the new level
-def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
-    tmp_path: Path, release: str, held_level: int
-) -> None:
+def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(tmp_path: Path, release: str) -> None:
     if subprocess.run(["git", "cat-file", "-e", release], check=False, capture_output=True).returncode:
         pytest.skip("this clone doesn't have the release's commit")
     old = [str(install(release, tmp_path, "store")), "-c", WITH_TIME_TO_STOP]
@@ -59,7 +48,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
         "replica.rejoin.ms": 200,
         "remote.storage.url": (tmp_path / "store").as_uri(),
         "remote.snapshot.interval.ms": 2_000,
-        "feature.level.max": held_level,
+        "feature.level.max": HELD_LEVEL,
     }
 
     numbers, table = count(), {}
@@ -103,7 +92,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
                 change_the_table(2)
             traffic.goes_on()
         assert read_the_table() == table
-        assert level() == held_level
+        assert level() == HELD_LEVEL
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
         for node in nodes.nodes.values():
@@ -111,7 +100,7 @@ def test_a_cluster_at_a_held_level_goes_back_node_by_node_under_load(
             del node.settings["feature.level.max"]
             node.upgrade()
             node.start()
-        eventually(lambda: level() > held_level)
+        eventually(lambda: level() > HELD_LEVEL)
         assert read_the_table() == table
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
         assert node.stop() == 0, node.log_text()

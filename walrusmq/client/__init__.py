@@ -12,8 +12,6 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from walrusmq import _moved as _moved
-
 if TYPE_CHECKING:
     from walrusmq.client.access import Acl as Acl
     from walrusmq.client.access import AclFilter as AclFilter

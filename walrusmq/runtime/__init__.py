@@ -3,5 +3,3 @@
 Each subject has a package: ``timing``, background ``work``, the ``disk``, the ``network``, ``tls``, ``text`` and
 ``limits``. All that differs between Linux, macOS and Windows is in ``system``.
 """
-
-from walrusmq import _moved as _moved

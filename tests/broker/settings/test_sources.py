@@ -207,9 +207,3 @@ def test_any_value_is_taken_or_refused_quickly_in_one_short_line(chance):
             assert time.process_time() - before_s < 1, (name, text[:50])
             assert told.isprintable(), told[:200]
             assert len(told) < 3000, told[:200]
-
-
-def test_the_names_of_the_first_release_can_be_imported():
-    from walrusmq.broker import setting_names
-
-    assert setting_names.SettingError is SettingError

@@ -2,6 +2,7 @@
 
 ``NAME.tar.gz`` has the folders of one release. ``NAME.json`` has what that release served from them, and when.
 ``clusters/`` has the same for three nodes and their object store. ``interfaces/`` has the last release's interface.
+``level-1/`` has a cluster of 0.2.0, and the leader epochs that 0.1.0 and 0.2.0 gave out.
 ``before-clusters`` comes from the last version without clusters, and has formats that no release writes.
 """
 
@@ -57,6 +58,11 @@ def unpack(release: str, name: str, target: Path) -> Path:
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_bytes(archive.extractfile(member).read())
     assert target.exists(), f"{release} has no folder {name}"
+    return make_original(target)
+
+
+def make_original(target: Path) -> Path:
+    """Remove the signs that a data folder is a copy."""
     if (target / "metadata").exists():  # an object store has none
         (target / "lock").touch()
     if (target / USE_FILE).exists():
