@@ -12,12 +12,12 @@ from collections import Counter, deque
 from collections.abc import Callable, Collection
 from itertools import islice
 
-from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.broker.coordination.effects import Effect, Write
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.group import Group
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, KafkaError, UnknownMemberId
 from walrusmq.protocol.messages.group_records import ResetFenceKey, ResetFenceValue
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 #: How long a fence waits for members that don't come back: twice the clients' default for ``max.poll.interval.ms``.
 FENCE_MS = 600_000

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, OldConnection, Pause, Reply, Work, Write
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.assigned.assigned_group import CONSUMER_GROUP_BYTES, AssignedGroup
@@ -57,6 +56,7 @@ from walrusmq.protocol.messages.group_records import (
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.transaction_admission import Origin

@@ -71,7 +71,7 @@ from walrusmq.protocol.records.header import codec_in, is_placed, parse_header
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.timing.waits import Deferred
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition import DIRECT, Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 from walrusmq.segments.leader.transaction_admission import PLACER, Origin
@@ -172,7 +172,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
             else:
                 batch = data.records
                 try:
-                    if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.may_bypass_queue:
+                    if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or partition.intake is not DIRECT:
                         batch = check_request_rules(batch, partition.topic, context)
                     answer.append(partition, batch, part)
                 except KafkaError as error:

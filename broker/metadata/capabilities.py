@@ -37,8 +37,13 @@ def missing_to_lead(image: ImageState, node: NodeImage) -> tuple[str, ...]:
     if node.profile is None or not others:
         return ()
 
-    common = (each for each in others[0] if each.is_needed_to_lead and all(each in other for other in others))
-    return tuple(each.name for each in common if each not in node.profile.capabilities and _is_used(image, each.name))
+    missing = []
+    for capability in others[0]:
+        all_others_have_it = all(capability in other for other in others)
+        is_needed = capability.is_needed_to_lead and all_others_have_it and _is_used(image, capability.name)
+        if is_needed and capability not in node.profile.capabilities:
+            missing.append(capability.name)
+    return tuple(missing)
 
 
 def release_capable_nodes(image: ImageState) -> None:

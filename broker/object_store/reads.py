@@ -171,7 +171,16 @@ class StoredReads:
         if cached.is_in_memory:
             max_bytes = max(0, min(max_bytes, MAX_COPIED_BYTES - self._copied_bytes))
 
-        region = cut_region(files, cached.file, index, place, offset, None, block.size_bytes, max_bytes, minimum_one)
+        region = cut_region(
+            files,
+            cached.file,
+            index,
+            place,
+            offset,
+            limit=block.size_bytes,
+            max_bytes=max_bytes,
+            minimum_one=minimum_one,
+        )
         if not is_fresh:
             region = verifier.verify_region(region, index, place(), partition.notify)
         if region is None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.broker.metadata.quotas import DEFAULT, Entity, Quotas
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 PRODUCER_BYTE_RATE = "producer_byte_rate"
 CONSUMER_BYTE_RATE = "consumer_byte_rate"

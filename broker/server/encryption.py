@@ -18,7 +18,8 @@ from walrusmq.runtime.work.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.runtime.network.address import Address
-    from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
+    from walrusmq.runtime.tls.credential_files import TlsOptions
+    from walrusmq.runtime.tls.credentials import Credentials
     from walrusmq.runtime.tls.handshakes import TlsDialer
 
 logger = logging.getLogger("walrusmq.tls")
@@ -162,7 +163,7 @@ class Encryption:
             )
 
     def _options(self, listener: str, protocol: str) -> TlsOptions:
-        from walrusmq.runtime.tls.credentials import TlsOptions
+        from walrusmq.runtime.tls.credential_files import TlsOptions
 
         settings = self._settings
         certificate = tls_setting(settings, listener, protocol, "ssl.certificate.location")
@@ -189,7 +190,8 @@ class Encryption:
         )
 
     def _load(self, options: TlsOptions) -> Credentials:
-        from walrusmq.runtime.tls.credentials import BadCredentials, Credentials
+        from walrusmq.runtime.tls.credential_files import BadCredentials
+        from walrusmq.runtime.tls.credentials import Credentials
 
         try:
             if options not in self._all:
@@ -209,7 +211,8 @@ class Encryption:
 
     async def _reload(self, credentials: Credentials) -> tuple[int, str]:
         """Load the files if they have changed. Returns what to log, if anything. Bad files are tried again."""
-        from walrusmq.runtime.tls.credentials import BadCredentials, day_of, fingerprint, load, with_present_cas
+        from walrusmq.runtime.tls.credential_files import BadCredentials, day_of
+        from walrusmq.runtime.tls.credentials import fingerprint, load, with_present_cas
 
         options = credentials.options
         try:
@@ -238,7 +241,7 @@ class Encryption:
         return logging.INFO, f"reloaded the TLS files: {options.certificate} is valid until {until}"
 
     def _warn_of_expiry(self) -> None:
-        from walrusmq.runtime.tls.credentials import day_of
+        from walrusmq.runtime.tls.credential_files import day_of
 
         now_s = clocks.wall_s()
         for path, at_s in self.expiries_s.items():

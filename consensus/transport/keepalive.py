@@ -22,6 +22,8 @@ class Keepalive:
     The caller checks it every ``check_ms`` while a response is late, and otherwise less often.
 
     Time during which this node's loop was stalled doesn't count, because that silence says nothing about the peer.
+    For example, with ``check_ms`` at 50, a late response is checked every 50 ms. If the next check comes after five
+    seconds, this node has stalled, and only 100 ms count against the peer.
     """
 
     __slots__ = (

@@ -21,7 +21,11 @@ class Role(Enum):
 
 
 class Secret:
-    """The key that all nodes of a cluster share. Its ``repr`` doesn't show it."""
+    """The key that all nodes of a cluster share. Its ``repr`` doesn't show it.
+
+    This class is a configured secret, which every peer must prove. A node can also generate one, which spreads through
+    a running cluster. That subclass gives `exempts`, `of_acceptor`, `adopt` and `record_hello` their work.
+    """
 
     __slots__ = ("_key", "previous")
 

@@ -10,7 +10,7 @@ exceptions:
 - A batch that opens a transaction needs the coordinator's permission, called a *ticket*. Until that arrives, the batch
   and its producer's later batches are *parked* outside the main queue.
 
-The fast path of Produce bypasses this module while `Partition.may_bypass_queue` is true, and otherwise asks
+The fast path of Produce bypasses this module while `Partition.intake` is DIRECT, and otherwise asks
 `AppendQueue.prepare_now`.
 """
 
@@ -42,7 +42,7 @@ from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.runtime.work.background import FairThreads
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition import DIRECT, Partition
 from walrusmq.segments.leader.preparation import (
     check_packed_batch,
     is_out_of_time,
@@ -144,7 +144,7 @@ class AppendQueue:
         """
         if len(batch) > MAX_INLINE_BYTES:
             return self._enqueue(partition, batch, done, sender, origin)
-        prepared = batch if partition.may_bypass_queue else self.prepare_now(partition, batch, origin)
+        prepared = batch if partition.intake is DIRECT else self.prepare_now(partition, batch, origin)
         if prepared is None:
             return self._enqueue(partition, batch, done, sender, origin)
 

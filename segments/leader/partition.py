@@ -83,18 +83,36 @@ Boundary = tuple[int, int, int]
 
 
 class PartitionState(Enum):
-    """A partition goes from OPEN to STOPPED and back with each rollover. GONE and DELETED are final."""
+    """A rollover leads from OPEN to STOPPED. From there it leads back, or through MOVING to GONE.
+
+    GONE and DELETED are final.
+    """
 
     OPEN = "its open segment takes appends"
     STOPPED = "its open segment is being sealed, and never takes another append"
+    MOVING = "it is stopped, and another leader has been proposed, which may be appending already"
     GONE = "another node leads it, or this one is shutting down"
     DELETED = "its topic was deleted"
 
 
 OPEN = PartitionState.OPEN
 STOPPED = PartitionState.STOPPED
+MOVING = PartitionState.MOVING
 GONE = PartitionState.GONE
 DELETED = PartitionState.DELETED
+
+
+class Intake(Enum):
+    """The way of the next batch into the log. Whatever could make it wait must call `Partition.queue_appends`."""
+
+    DIRECT = "straight to `append_fields`, because the segment is open, and no queued batch must go first"
+    QUEUED = "through `AppendQueue`, which finds out whether it must wait"
+    HELD = "it waits in `AppendQueue`, because a follower is far behind"
+
+
+DIRECT = Intake.DIRECT
+QUEUED = Intake.QUEUED
+HELD = Intake.HELD
 
 
 class Followers(Protocol):
@@ -141,12 +159,11 @@ class Partition(ReadablePartition):
         "cannot_load",
         "followers",
         "high_timestamp",
-        "is_held",
+        "intake",
         "is_mirror",
         "is_reserved",
         "lease",
         "max_message_bytes",
-        "may_bypass_queue",
         "next_producers",
         "producers",
         "recovery",
@@ -195,18 +212,11 @@ class Partition(ReadablePartition):
         """Whether the open segment's files were found missing or unreadable, so that it couldn't be loaded."""
 
         self.state = OPEN
-        self.may_bypass_queue = False
-        """Whether a batch may bypass `AppendQueue`, and go straight to `append_fields`.
-
-        If it is true, the segment is open, and no queued batch must go first. Anything that could make the next append
-        wait must call `queue_appends`. False is always safe, and only slower.
-        """
+        self.intake = QUEUED
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
 
         self.followers: Followers | None = None
         """The open segment's followers. None if the segment has a single member, or the partition is gone."""
-        self.is_held = False
-        """Whether batches must wait, because a follower is far behind. See `hold`."""
 
         self.acknowledgements = Acknowledgements()
         """The callbacks that wait for this node's own sync."""
@@ -290,7 +300,7 @@ class Partition(ReadablePartition):
     def append_fields(
         self, batch: memoryview, now_ms: int, sender: int, origin: Origin | None
     ) -> tuple[int, int, int, bool]:
-        """Like `append`, for the hot path. Returns a plain tuple. The caller must check `may_bypass_queue` first."""
+        """Like `append`, for the hot path. Returns a plain tuple. The `intake` must be DIRECT."""
         validated = validate(self, batch, now_ms, origin)
         if type(validated) is Appended:
             return validated
@@ -397,12 +407,15 @@ class Partition(ReadablePartition):
         return self.chain.drop_below(offset)
 
     def begin_move(self) -> None:
-        """Set `may_have_moved`. Call this before proposing a rollover to another leader."""
-        self.may_have_moved = True
+        """Call this before proposing a rollover to another leader."""
+        assert not self.is_open, "a segment is stopped before its rollover is proposed"
+        if self.state is STOPPED:
+            self._enter(MOVING)
 
     def cancel_move(self) -> None:
-        """Clear `may_have_moved`, because the metadata log has definitely refused the proposal."""
-        self.may_have_moved = False
+        """Undo `begin_move`, because the metadata log has definitely refused the proposal."""
+        if self.state is MOVING:
+            self._enter(STOPPED)
 
     def open_next(self, segment: OpenSegment, sealed: SealedSegment | None) -> None:
         """Continue in the next segment, after the metadata log has recorded the rollover.
@@ -443,7 +456,6 @@ class Partition(ReadablePartition):
         self.thresholds = Thresholds(self._config, self.log)
 
         self.sealed = None
-        self.may_have_moved = False
         self._enter(OPEN)
 
     def leave(self, why: type[KafkaError] = UnknownTopicOrPartition, *, is_deleted: bool = False) -> None:
@@ -512,22 +524,34 @@ class Partition(ReadablePartition):
         """Whether this node has stopped leading the partition. If it leads again later, it uses a new object."""
         return self.state is GONE or self.state is DELETED
 
+    @property
+    def may_have_moved(self) -> bool:
+        """See `ReadablePartition.may_have_moved`."""
+        return self.state is MOVING or self.state is GONE
+
+    @property
+    def is_held(self) -> bool:
+        """Whether batches must wait. A hold lasts until `release`, also while the segment is being sealed."""
+        return self.intake is HELD
+
     def queue_appends(self) -> None:
-        """Send the next append through `AppendQueue`, which finds out whether it must wait."""
-        self.may_bypass_queue = False
+        """Send the next append through `AppendQueue`. That is always safe, and only slower."""
+        if self.intake is DIRECT:
+            self.intake = QUEUED
 
     def allow_direct_appends(self) -> None:
         """Let appends bypass `AppendQueue`, unless the topic's records need checks. The queue calls this when idle."""
-        self.may_bypass_queue = not self._config.inspects_records
+        if self.intake is QUEUED and not self._config.inspects_records:
+            self.intake = DIRECT
 
     def hold(self) -> None:
         """Make batches wait until `release`."""
-        self.is_held = True
-        self.queue_appends()
+        self.intake = HELD
 
     def release(self) -> None:
         """End a `hold`. The caller resumes the queue."""
-        self.is_held = False
+        if self.intake is HELD:
+            self.intake = QUEUED
 
     def stop(self) -> None:
         """Permanently stop appends to the open segment."""

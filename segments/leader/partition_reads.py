@@ -296,7 +296,17 @@ def _read_open(partition: ReadablePartition, offset: int, max_bytes: int, minimu
         resources.verifier.begin_response()
 
     try:
-        region = cut_region(resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one)
+        region = cut_region(
+            resources.files,
+            log.file,
+            index,
+            log.place,
+            offset,
+            start=start,
+            limit=limit,
+            max_bytes=max_bytes,
+            minimum_one=minimum_one,
+        )
         if not is_fresh:
             region = resources.verifier.verify_region(region, index, log.place(), partition.notify)
     except OffsetInGap:

@@ -32,7 +32,6 @@ class ReadablePartition:
         "leader_epoch",
         "log",
         "log_start_offset",
-        "may_have_moved",
         "read_ends",
         "resources",
         "topic",
@@ -72,11 +71,6 @@ class ReadablePartition:
         """Consumers see only the offsets below it. It decreases only when a failed sync rewinds an unreplicated log."""
         self.high_position = log.position
         """The byte position of the high watermark in the open log. The two always change together."""
-        self.may_have_moved = False
-        """Whether this node has proposed another leader for the next segment.
-
-        The new leader may already be appending, so this node's end offsets may be stale.
-        """
 
         self.unreadable: UnreadableRanges | None = None
         """The offsets of malformed batches, which consumers skip. Usually None."""
@@ -111,6 +105,11 @@ class ReadablePartition:
     def is_gone(self) -> bool:
         """Whether this object has stopped serving the partition, for good."""
         raise NotImplementedError
+
+    @property
+    def may_have_moved(self) -> bool:
+        """Whether this node has proposed another leader for the next segment, so that its end offsets may be stale."""
+        return False
 
     @property
     def may_be_deposed(self) -> bool:

@@ -90,7 +90,8 @@ def cut_region(
     index: OffsetIndex,
     place: Callable[[], LogPlace],
     offset: int,
-    start: int | None,
+    *,
+    start: int | None = None,
     limit: int,
     max_bytes: int,
     minimum_one: bool,
@@ -153,7 +154,9 @@ def cut_sealed(files: Files, log: SealedLog, offset: int, max_bytes: int, minimu
         raise OffsetInGap
     index = log.indexes().offsets
     offset = max(offset, run.first_offset)
-    return cut_region(files, log.file, index, log.place, offset, None, run.end_position, max_bytes, minimum_one)
+    return cut_region(
+        files, log.file, index, log.place, offset, limit=run.end_position, max_bytes=max_bytes, minimum_one=minimum_one
+    )
 
 
 def _read_verified(

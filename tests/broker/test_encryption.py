@@ -34,7 +34,8 @@ from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.runtime.tls.certificate import read_certificate
-from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
+from walrusmq.runtime.tls.credential_files import TlsOptions
+from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import TlsDialer
 
 ONE_PORT = {"listeners": "SSL://127.0.0.1:0"}

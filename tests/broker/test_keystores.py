@@ -23,8 +23,9 @@ from walrusmq.cli.connecting.client_properties import read_client_properties
 from walrusmq.cli.connecting.credentials import tls_context_of
 from walrusmq.client import Admin
 from walrusmq.kafka_images.settings import protection
-from walrusmq.runtime.tls import credentials, keystores
-from walrusmq.runtime.tls.credentials import BadCredentials, TlsOptions, load, own_refusal, with_present_cas
+from walrusmq.runtime.tls import credentials, key_loading, keystores
+from walrusmq.runtime.tls.credential_files import BadCredentials, TlsOptions
+from walrusmq.runtime.tls.credentials import load, own_refusal, with_present_cas
 
 FROM_FILES = {
     "KAFKA_SSL_KEYSTORE_FILENAME": "keys.jks",
@@ -90,13 +91,13 @@ def test_only_the_cas_that_a_truststore_has_now_are_trusted(made, tmp_path):
 
 
 def test_a_keystores_key_goes_through_no_file(monkeypatch):
-    monkeypatch.setattr(credentials, "IN_MEMORY", "missing")
+    monkeypatch.setattr(key_loading, "IN_MEMORY", "missing")
     monkeypatch.setattr(tempfile, "tempdir", "missing")
     assert load(TlsOptions("keys.jks", key_password="sesame")).own_certificate
 
 
 def test_a_system_without_paths_for_pipes_refuses_a_keystore(monkeypatch):
-    monkeypatch.setattr(credentials, "DESCRIPTORS", "missing")
+    monkeypatch.setattr(key_loading, "DESCRIPTORS", "missing")
     with pytest.raises(BadCredentials, match="openssl pkcs12"):
         load(TlsOptions("keys.jks", key_password="sesame"))
 

@@ -313,7 +313,7 @@ class FetchReader:
             # @platformatic/kafka sends the epoch from its metadata here, instead of the epoch of its last record
             last_epoch = epoch_to_check(self._context, wanted.topic, wanted.index, last_epoch)
 
-        if partition.may_have_moved and wanted.fetch_offset > partition.log_end_offset:
+        if wanted.fetch_offset > partition.log.end_offset and partition.may_have_moved:
             raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
         if last_epoch >= 0 and self._diverges(partition, wanted, data):
             return False

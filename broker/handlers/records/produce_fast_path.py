@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from walrusmq.protocol.schema import schema_of
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition import DIRECT, Partition
 from walrusmq.segments.leader.transaction_admission import NeedsTicket, Origin
 from walrusmq.segments.leader.validation import MayNotPlace
 from walrusmq.segments.log.producers import EarlierBatchesPending
@@ -192,7 +192,7 @@ class ProduceFastPath:
                 return None
 
         batch = view[batch_at:batch_end]
-        prepared = batch if partition.may_bypass_queue else self._prepare(partition, batch)
+        prepared = batch if partition.intake is DIRECT else self._prepare(partition, batch)
         if prepared is None:
             return None
 

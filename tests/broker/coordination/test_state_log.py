@@ -89,9 +89,6 @@ async def test_appends_are_counted_and_read_back_by_range_until_the_topic_is_gon
         for offset, end_offset, expected in [(-9, 3, [0, 2]), (1, 1, []), (1, 2, [0]), (3, 99, [3, 4]), (5, None, [])]:
             assert await offsets(log, offset, end_offset) == expected
 
-        log.open(0).may_have_moved = True
-        assert (log.may_be_outdated(0), log.may_be_outdated(1)) == (True, False)
-
         reading = log.read(0, 4, None)
         await anext(reading)
         await node._parts.proposer.propose(DeleteTopic(topic_id=log.topic.id))

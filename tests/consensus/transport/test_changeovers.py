@@ -15,7 +15,8 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.tls import channel_binding
-from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
+from walrusmq.runtime.tls.credential_files import TlsOptions
+from walrusmq.runtime.tls.credentials import Credentials
 
 SECRETS = [Secret("old"), Secret("new", Secret("old")), Secret("new")]
 

@@ -23,7 +23,7 @@ from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.runtime.disk.whole_files import write_whole
 from walrusmq.runtime.system import system
 from walrusmq.runtime.text.saved_text import read_text
-from walrusmq.runtime.tls import credentials
+from walrusmq.runtime.tls import credential_files
 
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol")
@@ -82,7 +82,7 @@ def other(monkeypatch):
     [
         ("ready.json", '{"pid": 7}', lambda path: DevNode(path.parent, 1, {}).readiness(), {"pid": 7}),
         ("settings", "a=1\n", read_text, "a=1\n"),
-        ("node.pem", "pem", lambda path: credentials._read("setting", str(path)), b"pem"),
+        ("node.pem", "pem", lambda path: credential_files.read_file("setting", str(path)), b"pem"),
         ("cluster.secret", f"{SECRET}\n", lambda path: generated_secret._read(str(path), None), SECRET),
     ],
     ids=["ready file", "user's file", "certificate", "secret"],

@@ -13,7 +13,8 @@ from support.nodes.tls import trusting
 from walrusmq.certificates import make_certificates
 from walrusmq.runtime.tls import connection as connection_module
 from walrusmq.runtime.tls import handshakes
-from walrusmq.runtime.tls.credentials import Credentials, TlsOptions
+from walrusmq.runtime.tls.credential_files import TlsOptions
+from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import PLAINTEXT_ALERT, Plaintext, TlsAcceptor
 
 

@@ -9,16 +9,10 @@ from support.nodes.tls import issue, restrict_ca, write_store
 
 from walrusmq.certificates import make_certificates
 from walrusmq.runtime.timing import clocks
-from walrusmq.runtime.tls import credentials
+from walrusmq.runtime.tls import credential_files
 from walrusmq.runtime.tls.certificate import read_certificate
-from walrusmq.runtime.tls.credentials import (
-    BadCredentials,
-    TlsOptions,
-    client_context,
-    load,
-    own_refusal,
-    with_present_cas,
-)
+from walrusmq.runtime.tls.credential_files import BadCredentials, TlsOptions
+from walrusmq.runtime.tls.credentials import client_context, load, own_refusal, with_present_cas
 
 V2, V3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 
@@ -125,10 +119,10 @@ def test_a_removed_ca_loses_its_trust_while_the_nodes_own_files_are_broken(made,
 
 def test_a_file_may_be_as_large_as_the_limit(made, monkeypatch):
     size_bytes = made.node.certificate.stat().st_size
-    monkeypatch.setattr(credentials, "MAX_FILE_BYTES", size_bytes)
+    monkeypatch.setattr(credential_files, "MAX_FILE_BYTES", size_bytes)
     load(options_of(made.node))
 
-    monkeypatch.setattr(credentials, "MAX_FILE_BYTES", size_bytes - 1)
+    monkeypatch.setattr(credential_files, "MAX_FILE_BYTES", size_bytes - 1)
     with pytest.raises(BadCredentials, match="is it a PEM file"):
         load(options_of(made.node))
 

@@ -45,7 +45,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.runtime.timing.time_slicer import SLICE_S
 from walrusmq.segments import missing_codecs
 from walrusmq.segments.leader import append_queue
-from walrusmq.segments.leader.partition import OPEN, STOPPED, Partition
+from walrusmq.segments.leader.partition import DIRECT, OPEN, STOPPED, Partition
 from walrusmq.segments.leader.preparation import TimestampsOutOfRange
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
 from walrusmq.segments.leader.validation import Appended
@@ -75,14 +75,14 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 async def test_a_batch_is_appended_immediately_if_nothing_blocks_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
-    assert not partition.may_bypass_queue
+    assert partition.intake is not DIRECT
     first = send(store, partition, "0")
     assert not first.done(), "a thread makes the file"
     await first
     assert send(store, partition, "a").done()
-    assert partition.may_bypass_queue, "the next ones needn't ask"
+    assert partition.intake is DIRECT, "the next ones needn't ask"
     partition.config = GZIP
-    assert not partition.may_bypass_queue
+    assert partition.intake is not DIRECT
     assert not send(store, partition, "b").done()
     await store.stop()
 

@@ -40,7 +40,7 @@ from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.runtime.timing import clocks
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.leader import slow_writes
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition import DIRECT, Partition
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES, RECOVERY_S, STALL_S, TRIAL_WRITES, SlowWrites
 from walrusmq.segments.leader.validation import Appended
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
@@ -65,12 +65,12 @@ async def test_slow_writes_in_a_row_move_the_writes_of_all_partitions_to_the_thr
     slow, other = a_partition(store), a_partition(store, index=1)
     assert await offset(send(store, other, "a")) == 0
     assert await offset(send(store, other, "b")) == 1
-    assert other.may_bypass_queue
+    assert other.intake is DIRECT
     with monkeypatch.context() as patched, caplog.at_level(logging.WARNING, logger="walrusmq.segments"):
         patched.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", -1.0)
         for _ in range(slow_writes.TRIAL_WRITES + 1):
             append(slow, "a")
-    assert not other.may_bypass_queue
+    assert other.intake is not DIRECT
     assert len(caplog.messages) == 1
     assert store.counters.slow_writes == slow_writes.TRIAL_WRITES + 1
     monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", -1.0)

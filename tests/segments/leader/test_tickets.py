@@ -30,7 +30,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import MAX_SEQUENCE, TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker, read_marker
 from walrusmq.segments.leader.append_queue import MAX_TICKETS
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition import DIRECT, Partition
 from walrusmq.segments.leader.transaction_admission import (
     MARKER,
     TICKET_MS,
@@ -120,7 +120,7 @@ async def test_a_parked_batch_delays_no_other_producer(leader: Leader) -> None:
     parked = leader.send(0)
     await until(lambda: leader.questions)
     assert send(leader.store, leader.partition, "plain").result().base_offset == 1
-    assert leader.partition.may_bypass_queue
+    assert leader.partition.intake is DIRECT
     behind = leader.send(1)
     await leader.answer(ticket(0))
     assert (await offset(parked), await offset(behind)) == (2, 3)

@@ -124,7 +124,8 @@ def _fetch_token(properties: Properties) -> str:
 
 def tls_context_of(properties: Properties) -> ssl.SSLContext:
     """Trust the CA that is named, or else the system's CAs. Present a certificate if one is named."""
-    from walrusmq.runtime.tls.credentials import BadCredentials, client_context
+    from walrusmq.runtime.tls.credential_files import BadCredentials
+    from walrusmq.runtime.tls.credentials import client_context
 
     with ExitStack() as temporary:
         try:

@@ -11,7 +11,7 @@ from walrusmq.runtime.network.dialing import dial
 from walrusmq.runtime.network.resolver import resolve
 from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.tls.certificate import Certificate, host_names, read_certificate
-from walrusmq.runtime.tls.credentials import day_of
+from walrusmq.runtime.tls.credential_files import day_of
 
 PROBE_TIMEOUT_S = 3.0
 MAX_SHOWN_HOSTS = 10

@@ -213,7 +213,8 @@ def _store_password(setup: KafkaSetup, prefix: str, store: str) -> Entry | None:
 
 def _can_open_truststore(setup: KafkaSetup, prefix: str) -> bool:
     """Nodes check each other's client ports with it. They can do without, so a bad one gets only a warning."""
-    from walrusmq.runtime.tls.credentials import BadCredentials, check_authorities
+    from walrusmq.runtime.tls.credential_files import BadCredentials
+    from walrusmq.runtime.tls.credentials import check_authorities
 
     entry = setup.entries.get(f"{prefix}ssl.truststore.location")
     if entry is None:

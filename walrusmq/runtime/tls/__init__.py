@@ -1,8 +1,9 @@
 """TLS for a node's ports and for the connections that it opens.
 
 - A ``connection`` sits between a socket's transport and its protocol. ``handshakes`` accepts and opens them.
-- ``credentials`` loads the PEM files, and says what is wrong with them. ``certificate`` reads names and dates.
-- ``keystores`` reads PKCS #12.
+- ``credentials`` builds the contexts. ``credential_files`` reads the files, and says what is wrong with them.
+  ``key_loading`` hands the key to OpenSSL.
+- ``certificate`` reads names and dates, and ``keystores`` reads PKCS #12.
 """
 
 from __future__ import annotations

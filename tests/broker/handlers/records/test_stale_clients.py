@@ -30,6 +30,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
+from walrusmq.segments.leader.partition import DIRECT
 from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.medium, pytest.mark.asyncio(loop_scope="module")]
@@ -135,7 +136,7 @@ async def test_the_fast_path_does_not_overtake_a_forwarded_batch(
     await is_delayed.wait()
     await roll(nodes, topic, 1)
     others = 0
-    while not nodes[0].led.find(topic, 0, -1).may_bypass_queue:
+    while nodes[0].led.find(topic, 0, -1).intake is not DIRECT:
         await put(nodes, topic, b"from another producer")
         others += 1
     received = nodes[0].metrics.bytes_received
