@@ -9,6 +9,7 @@
 - ``partitions`` manages the partitions that this node leads. ``replication`` replicates open segments and handles
   failovers, ``repair`` restores missing replicas of sealed segments, and ``compaction`` compacts sealed segments.
   ``partition_services`` builds these four packages' components.
+- ``forwarding`` serves the clients of a former leader or coordinator.
 - ``object_store`` keeps sealed segments in a bucket, and ``restore`` creates a cluster from such a bucket.
 - ``groups`` and ``transactions`` are the coordinators, and ``coordination`` is the I/O code that they have in common.
   ``shares`` delivers records to share groups, and writes dead letters. ``registry`` stores schemas.

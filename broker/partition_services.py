@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.forwarding.batch_forwarder import BatchForwarder, IsFailingOver
 from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.broker.node_parts import NodeParts, PartitionCallbacks
 from walrusmq.broker.on_demand import OnDemand
-from walrusmq.broker.partitions.batch_forwarder import BatchForwarder, IsFailingOver
 from walrusmq.broker.partitions.deletion_log import DeletionLog
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair

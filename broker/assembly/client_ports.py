@@ -22,8 +22,8 @@ from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.sockets import IPV6_LOOPBACK, IPV6_WILDCARD, is_wildcard, naming_setting
 
 if TYPE_CHECKING:
+    from walrusmq.broker.forwarding.read_forwarder import ReadForwarder
     from walrusmq.broker.gateway.listener import Gateway
-    from walrusmq.broker.gateway.stale_reads import StaleReads
     from walrusmq.broker.server.connection import Connection
 
 
@@ -95,10 +95,10 @@ class ClientPorts:
         is_for_both = setting == "listeners" or setting in self._settings.without_host
         return IPV6_WILDCARD if is_for_both and is_wildcard(address) else IPV6_LOOPBACK
 
-    def _start_reads(self) -> StaleReads:
-        from walrusmq.broker.gateway.stale_reads import StaleReads
+    def _start_reads(self) -> ReadForwarder:
+        from walrusmq.broker.forwarding.read_forwarder import ReadForwarder
 
-        reads = StaleReads(self._services, self.listener.ports, self._encryption, _limits(self._settings))
+        reads = ReadForwarder(self._services, self.listener.ports, self._encryption, _limits(self._settings))
         reads.start()
         return reads
 

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
+from walrusmq.broker.forwarding.batch_forwarder import MOVED, RETRY_PAUSES_S
+from walrusmq.broker.forwarding.stale_clients import Entry
 from walrusmq.broker.gateway.context import ForwardingContext, replace_fields
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.cluster_view.partition_placement import NO_EPOCH
-from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey
-from walrusmq.broker.partitions.batch_forwarder import MOVED, RETRY_PAUSES_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
 from walrusmq.runtime.timing.time_slicer import Steps

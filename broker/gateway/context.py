@@ -8,13 +8,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.gateway.link import Link, NoResponse, PendingResponse, format_of, header
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.gateway.upstreams import Links
 from walrusmq.broker.handlers.cluster_view.loopback import choose_address, report_guess
 from walrusmq.broker.handlers.context import Context, NodeAddress
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, SHORT_ELEMENTS
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.server.vicinity import Vicinity

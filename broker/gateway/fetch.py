@@ -10,12 +10,12 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from walrusmq.broker.forwarding.stale_clients import Entry
 from walrusmq.broker.gateway.by_partition import Refusal, Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, plan_fetch
 from walrusmq.broker.handlers.records.fetch_errors import read_refusal
 from walrusmq.broker.handlers.records.fetch_sessions import NO_SESSION, FetchPlan
-from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey
 from walrusmq.protocol.codec import EncodeParts
 from walrusmq.protocol.errors import ErrorCode, KafkaError

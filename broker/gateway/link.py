@@ -16,10 +16,10 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import walrusmq
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES

@@ -11,7 +11,7 @@ from typing import Any
 from walrusmq.broker.gateway import by_name, by_partition, share_fetch, transactions
 from walrusmq.broker.gateway.context import GatewayContext, RelayedSessions
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
-from walrusmq.broker.gateway.forwarder import Forwarder, collect
+from walrusmq.broker.gateway.link_pool import LinkPool, collect
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
 from walrusmq.broker.handlers.cluster_view.view_state import ViewState
@@ -116,7 +116,7 @@ class Gateway(Listener):
     ) -> None:
         """``node_ports`` are the node's ordinary ports. ``metrics`` are separate, so that no request counts twice."""
         self._node = _with_own_caches(node)
-        self._forwarder = Forwarder(node, node_ports, encryption, limits)
+        self._forwarder = LinkPool(node, node_ports, encryption, limits)
         self.upstreams = self._forwarder.upstreams
         self.response_memory = self._forwarder.response_memory
         self._all_limits = limits

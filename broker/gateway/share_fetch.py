@@ -15,12 +15,12 @@ from collections import defaultdict
 from functools import partial
 from typing import Any, ClassVar
 
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.gateway.by_partition import by_topic
 from walrusmq.broker.gateway.context import GatewayContext, NodeSession, RelayedSessions, replace_fields
 from walrusmq.broker.gateway.fetch import MAX_RESPONSE_BYTES
 from walrusmq.broker.gateway.link import NoResponse, header
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.handlers.share_fetch import ERROR_WAIT_MS
 from walrusmq.broker.handlers.steps.share_requests import RECORD_LIMIT, ShareRequest, entries_of, session_of
 from walrusmq.broker.server.handling import API_VERSIONS_KEY

@@ -6,6 +6,7 @@ from collections.abc import Hashable
 from functools import partial
 from typing import Any
 
+from walrusmq.broker.forwarding.stale_clients import Entry
 from walrusmq.broker.gateway.by_name import (
     NO_COORDINATOR,
     Listing,
@@ -19,7 +20,6 @@ from walrusmq.broker.gateway.by_partition import Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext
 from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.handlers.end_txn import FIRST_VERSION_WITH_NEW_EPOCH
-from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.broker.handlers.txn_offset_commit import FIRST_VERSION_THAT_ADDS
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered

@@ -36,10 +36,10 @@ from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
+    from walrusmq.broker.forwarding.forwarded_rate import ForwardedRate
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share_store import ShareStore
     from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
-    from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
     from walrusmq.broker.handlers.records.referral_backoff import Referrals
     from walrusmq.broker.replication.followed_partitions import FollowedPartitions
     from walrusmq.broker.server.connection import Connection
@@ -86,7 +86,7 @@ class NodeAddress(NamedTuple):
 
 
 class Reads(Protocol):
-    """Asks the leaders on behalf of a client of this node (see ``gateway/stale_reads.py``)."""
+    """Asks the leaders on behalf of a client of this node (see ``forwarding/read_forwarder.py``)."""
 
     def has_room(self, context: Context) -> bool:
         """Whether there are enough file descriptors for this client's connections to the leaders."""

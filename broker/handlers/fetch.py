@@ -6,7 +6,7 @@ Every fetch goes through the same steps, with or without a session:
 2. Read the partitions that may have changed (``records/fetch_reads.py``). Idle partitions aren't touched.
 3. With fewer than ``min_bytes``, wait for more or until ``max_wait_ms`` has passed, and go back to step 2.
 4. Respond (``records/fetch_responses.py``). If a partition has moved and the client wouldn't follow it, forward the
-   request to the leaders instead (``records/stale_clients.py``).
+   request to the leaders instead (``forwarding/stale_clients.py``).
 
 Versions 4 to 18 are served. Version 7 adds sessions (KIP-227), 9 the leader epoch (KIP-320), 11 the consumer's rack
 (KIP-392, ``records/rack_reads.py``), 12 the detection of diverged logs (KIP-595), 13 topic ids (KIP-516), and 16 the
@@ -20,15 +20,15 @@ from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from typing import Any
 
+from walrusmq.broker.forwarding.stale_clients import (
+    GATEWAY_CLIENT_ID,
+)
 from walrusmq.broker.handlers.context import Context, note_read
 from walrusmq.broker.handlers.guards.needs import in_handler
 from walrusmq.broker.handlers.records.fetch_errors import FetchErrors
 from walrusmq.broker.handlers.records.fetch_reads import FetchReader
 from walrusmq.broker.handlers.records.fetch_responses import build_response
 from walrusmq.broker.handlers.records.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH, FetchPlan
-from walrusmq.broker.handlers.records.stale_clients import (
-    GATEWAY_CLIENT_ID,
-)
 from walrusmq.broker.handlers.records.subscription import (
     FIRST_VERSION_WITH_IDS,
     PARTITIONS_PER_STEP,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from walrusmq.broker.forwarding.stale_clients import epoch_to_check, forward_refused
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, each_topic
-from walrusmq.broker.handlers.records.stale_clients import epoch_to_check, forward_refused
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, NotLeaderOrFollower, UnsupportedVersion

@@ -6,6 +6,7 @@ import copy
 from collections.abc import Coroutine, Iterable
 from typing import Any, TypeAlias
 
+from walrusmq.broker.forwarding.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.handlers.cluster_view.addresses import (
     NO_CONTROLLER,
     controller_for_clients,
@@ -23,7 +24,6 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
-from walrusmq.broker.handlers.records.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.image import TopicImage

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.forwarding.stale_clients import Entry, epoch_to_check, epoch_to_end, forward_refused
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER_ACTION, DESCRIBE, each_topic
-from walrusmq.broker.handlers.records.stale_clients import Entry, epoch_to_check, epoch_to_end, forward_refused
 from walrusmq.broker.handlers.records.subscription import PartitionKey
 from walrusmq.broker.partitions.epoch_ends import end_of_epoch
 from walrusmq.broker.server.handling import handles

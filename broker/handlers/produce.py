@@ -4,7 +4,7 @@ A request has one batch for each partition, and each batch has an outcome of its
 
 - If this node leads the partition, the batch is appended at once, or queued, for example during a rollover. It is
   acknowledged once all followers have it and it is synced as its topic requires.
-- If another node leads it, the batch is forwarded there or refused. ``records/stale_clients.py`` decides which.
+- If another node leads it, the batch is forwarded there or refused. ``forwarding/stale_clients.py`` decides which.
 
 The response goes out when every batch has its outcome, or when the request times out (`PendingProduce`). With acks=0
 there is no response, and an error closes the connection. A connection's batches reach a partition in the order sent.
@@ -26,20 +26,20 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.needs import ALTER, TOPIC, WRITE, each_topic, on_transactional_id
-from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
-from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
-from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finish_response, refuse_unread
-from walrusmq.broker.handlers.records.stale_clients import (
+from walrusmq.broker.forwarding.batch_forwarder import BATCH_OVERHEAD_BYTES
+from walrusmq.broker.forwarding.stale_clients import (
     FIRST_PRODUCE_WITH_LEADERS,
     count_forwarded,
     is_batch_redirected,
     is_idempotent,
     may_forward,
 )
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.guards.needs import ALTER, TOPIC, WRITE, each_topic, on_transactional_id
+from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
+from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
+from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finish_response, refuse_unread
 from walrusmq.broker.metadata.image import TopicKey
-from walrusmq.broker.partitions.batch_forwarder import BATCH_OVERHEAD_BYTES
 from walrusmq.broker.server.client_activity import Writing
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,

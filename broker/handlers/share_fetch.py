@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
 from walrusmq.broker.handlers.guards.needs import GROUP, READ
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.handlers.steps.share_requests import (
     NEEDS,
     RECORD_LIMIT,

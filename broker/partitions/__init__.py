@@ -7,7 +7,7 @@ A *rollover* seals a partition's open segment and opens the next, often with ano
 - After a loss: ``doubts`` marks the transactions whose outcome is unknown.
 - Rollovers: ``rollovers`` performs them, and ``segment_offers`` answers for the next leader. They are started by
   ``monitor``, ``requested_rollovers``, ``rebalancing`` and the node's stop.
-- After a leader change: ``batch_forwarder`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves``
+- After a leader change: ``earlier_batches`` keeps forwarded batches in order, and ``moves``
   helps to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
   ``move_waits`` lets a request wait for the change.
 - Sealed segments: ``retention`` deletes them. ``remote_reads`` and ``pending_reads`` fetch them from other nodes, where

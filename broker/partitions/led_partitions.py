@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.forwarding.batch_forwarder import BatchForwarder
 from walrusmq.broker.metadata.changes import MetadataChange
 from walrusmq.broker.metadata.commands import (
     ALL_NODES,
@@ -34,7 +35,6 @@ from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
-from walrusmq.broker.partitions.batch_forwarder import BatchForwarder
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S
 from walrusmq.broker.partitions.moves import Moves

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
+from walrusmq.broker.forwarding.batch_forwarder import origin_of
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.partitions.batch_forwarder import origin_of
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.consensus.transport.hello import Peer

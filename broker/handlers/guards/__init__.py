@@ -2,7 +2,6 @@
 
 - ``needs`` enforces the ACLs that each handler declares, and ``refused_responses`` builds the responses for denials.
 - ``throttling`` enforces quotas.
-- ``after_moves`` declares what a former leader or coordinator forwards. ``moved`` and ``moved_parts`` do it.
 - ``routes`` puts these checks in front of the handlers.
 - ``response_sizes`` limits the size of responses.
 """

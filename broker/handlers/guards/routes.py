@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from walrusmq.broker.forwarding.admin_rules import AFTER_MOVE, AsIs
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.guards.after_moves import AFTER_MOVE, AsIs
 from walrusmq.broker.handlers.guards.needs import guard
 from walrusmq.broker.server.dispatcher import NewRoute
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Outcome, Route
@@ -18,7 +18,7 @@ def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int
     route = new_route(module, api_key, version)
     rule = AFTER_MOVE[API_BY_KEY[api_key].name]
     if not isinstance(rule, AsIs):
-        from walrusmq.broker.handlers.guards.moved import follow_moves
+        from walrusmq.broker.forwarding.admin_forwarder import follow_moves
 
         follow_moves(route, rule)
 

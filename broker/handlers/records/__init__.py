@@ -7,6 +7,4 @@
   detects stuck consumers, and ``fetch_errors`` delays repeated errors. ``rack_reads`` chooses the node for a consumer
   that names its rack, and ``referral_backoff`` keeps it from bouncing between nodes. ``fetches`` holds the node's
   sessions, and its waiting and failed fetches.
-- Both: ``stale_clients`` decides whether a former leader forwards a client's request or redirects the client, and
-  ``forwarded_rate`` measures how much it forwards.
 """

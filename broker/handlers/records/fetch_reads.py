@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from functools import cache, lru_cache
 
-from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.records.fetch_errors import FetchErrors, read_refusal
-from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan
-from walrusmq.broker.handlers.records.rack_reads import NO_REPLICA, classify_rack, find_followed, reads_by_rack, refer
-from walrusmq.broker.handlers.records.stale_clients import (
+from walrusmq.broker.forwarding.stale_clients import (
     epoch_to_check,
     fetches_from_both_leaders,
     is_fetch_redirected,
     read_refusal_here,
 )
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.records.fetch_errors import FetchErrors, read_refusal
+from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan
+from walrusmq.broker.handlers.records.rack_reads import NO_REPLICA, classify_rack, find_followed, reads_by_rack, refer
 from walrusmq.broker.handlers.records.subscription import (
     PARTITIONS_PER_STEP,
     WantedPartition,

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from walrusmq.broker.forwarding.stale_clients import (
+    has_only_rotated,
+)
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.fetch_errors import FetchErrors
 from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
 from walrusmq.broker.handlers.records.fetch_reads import FetchReader, encode_partition
 from walrusmq.broker.handlers.records.fetch_sessions import MAX_KEPT_PARTITIONS, NO_SESSION
-from walrusmq.broker.handlers.records.stale_clients import (
-    has_only_rotated,
-)
 from walrusmq.broker.handlers.records.subscription import (
     PARTITIONS_PER_STEP,
     WantedPartition,

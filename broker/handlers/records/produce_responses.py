@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 
-from walrusmq.broker.handlers.cluster_view.addresses import NOBODY, addresses_of, leader_hint
-from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.records.stale_clients import (
+from walrusmq.broker.forwarding.batch_forwarder import UNKNOWN_OUTCOMES
+from walrusmq.broker.forwarding.stale_clients import (
     FIRST_PRODUCE_WITH_LEADERS,
 )
-from walrusmq.broker.partitions.batch_forwarder import UNKNOWN_OUTCOMES
+from walrusmq.broker.handlers.cluster_view.addresses import NOBODY, addresses_of, leader_hint
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_RESPONSE,

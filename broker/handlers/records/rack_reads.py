@@ -9,10 +9,10 @@ A referral to that holder wouldn't work: Java ignores one to a node that Metadat
 
 from __future__ import annotations
 
+from walrusmq.broker.forwarding.stale_clients import epoch_to_check
 from walrusmq.broker.handlers.cluster_view.addresses import address_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.referral_backoff import Referrals
-from walrusmq.broker.handlers.records.stale_clients import epoch_to_check
 from walrusmq.broker.handlers.records.subscription import WantedPartition
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH

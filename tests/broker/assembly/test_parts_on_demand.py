@@ -228,7 +228,7 @@ async def test_the_ipv6_twin_of_each_port(bench, monkeypatch, settings, twins):
 
 async def test_changes_of_limits_and_rules_reach_each_port_and_connection(bench, monkeypatch):
     forwarding = {"change_limits": Port(bench, "reader").change_limits}
-    play(bench, monkeypatch, "gateway.stale_reads.StaleReads", **forwarding)
+    play(bench, monkeypatch, "forwarding.read_forwarder.ReadForwarder", **forwarding)
     ports = ports_of(bench, monkeypatch, max_connections=50)
     ports.follow_settings()
     await ports.stop_forwarding()
@@ -241,7 +241,7 @@ async def test_changes_of_limits_and_rules_reach_each_port_and_connection(bench,
         for login in (None, SimpleNamespace(has_logged_in=False), SimpleNamespace(has_logged_in=True))
     ]
     ports.listener.connections, ports.gateway.connections = connections[:2], connections[2:]
-    assert untimed(bench.diary())[1:] == ["build StaleReads", "start StaleReads"]
+    assert untimed(bench.diary())[1:] == ["build ReadForwarder", "start ReadForwarder"]
 
     ports.follow_settings()
     ports.follow_rules(has_new_quotas=False)
@@ -253,7 +253,7 @@ async def test_changes_of_limits_and_rules_reach_each_port_and_connection(bench,
     forget = ["dispatcher forgets routes", "gateway forgets routes"]
     assert untimed(bench.diary()) == [
         *(f"{name} admits 50" for name in ("listener", "gateway", "reader")),
-        *(*forget, *forget, "unmute", "unmute", "unmute", "stop StaleReads"),
+        *(*forget, *forget, "unmute", "unmute", "unmute", "stop ReadForwarder"),
         *("listener stops accepting", "abort", "abort", "gateway stops accepting", "abort"),
     ]
 

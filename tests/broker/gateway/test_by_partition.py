@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 import pytest
 from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, now_ms, response_to, with_scripted_nodes
 
-from walrusmq.broker.partitions.batch_forwarder import RETRY_PAUSES_S
+from walrusmq.broker.forwarding.batch_forwarder import RETRY_PAUSES_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets
 from walrusmq.protocol.messages import offset_for_leader_epoch as epochs

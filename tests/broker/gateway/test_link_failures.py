@@ -14,10 +14,10 @@ from support.nodes.scripted_gateway import (
 )
 
 import walrusmq
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.gateway import context as gateway_context
 from walrusmq.broker.gateway import link
 from walrusmq.broker.gateway.link import MAX_SENT_PER_ITERATION_BYTES, NOT_THE_NODE, NoResponse
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.protocol.errors import ErrorCode, MalformedMessage
 from walrusmq.protocol.messages.api_versions import ApiVersionsResponse
 from walrusmq.protocol.messages.describe_groups import DescribedGroup, DescribeGroupsRequest

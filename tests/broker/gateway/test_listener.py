@@ -77,7 +77,7 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
 @pytest.fixture(autouse=True)
 def _patient_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a slow disk, a node may need seconds to learn that it leads."""
-    for module in ("partitions.batch_forwarder", "gateway.by_partition"):
+    for module in ("forwarding.batch_forwarder", "gateway.by_partition"):
         monkeypatch.setattr(f"walrusmq.broker.{module}.RETRY_PAUSES_S", (0.01,) * 1000)
 
 

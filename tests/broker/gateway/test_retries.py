@@ -9,10 +9,10 @@ from support.nodes.embedded_clusters import known_to_all, leading, put, roll, th
 from support.timing.long_leases import LONG_LEASES
 from support.waiting import until
 
+from walrusmq.broker.forwarding import admin_forwarder
 from walrusmq.broker.gateway import by_partition
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.link import NoResponse
-from walrusmq.broker.handlers.guards import moved
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.end_txn import EndTxnRequest
@@ -229,7 +229,7 @@ async def test_a_lost_commit_waits_for_its_coordinators_successor(nodes, wire, t
 async def test_a_commit_that_a_former_coordinator_refuses_is_repeated_however_long_that_takes(
     nodes, wire, topic, coordinator, monkeypatch
 ):
-    monkeypatch.setattr(moved, "COMMIT_TIMEOUT_S", 0)
+    monkeypatch.setattr(admin_forwarder, "COMMIT_TIMEOUT_S", 0)
     asked = disturb(monkeypatch, move(nodes, OFFSETS_TOPIC))
 
     assert await commit(wire, topic) in ("NONE", "COORDINATOR_LOAD_IN_PROGRESS")

@@ -7,10 +7,10 @@ import pytest
 from support.nodes.embedded import fetch
 from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, limits, now_ms, response_to, with_scripted_nodes
 
-from walrusmq.broker.gateway.stale_reads import StaleReads
+from walrusmq.broker.forwarding.forwarded_rate import ForwardedRate
+from walrusmq.broker.forwarding.read_forwarder import ReadForwarder
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import plan_fetch
-from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import list_offsets
@@ -31,7 +31,7 @@ def records(asked):
 @pytest.fixture
 def gateway():
     """Node 1 has handed the partition over to node 2, which leads it in epoch 2. That has truncated nothing."""
-    gateway = ScriptedGateway(kind=StaleReads)
+    gateway = ScriptedGateway(kind=ReadForwarder)
     gateway.create(OFFSETS_TOPIC, 2)
     topic_id = gateway.create("t", 1)
     gateway.lead("t", 0, 2)

@@ -13,9 +13,9 @@ from support.nodes.scripted_gateway import (
     with_scripted_nodes,
 )
 
-from walrusmq.broker.gateway.forwarder import Forwarder
+from walrusmq.broker.forwarding.read_forwarder import ReadForwarder
 from walrusmq.broker.gateway.link import NoResponse
-from walrusmq.broker.gateway.stale_reads import StaleReads
+from walrusmq.broker.gateway.link_pool import LinkPool
 from walrusmq.broker.gateway.upstreams import CHECK_S, CHECKS_PER_PROBE, MAX_SILENT_CHECKS
 from walrusmq.broker.metadata.commands import AllocateProducerIds
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
@@ -175,14 +175,14 @@ ALL = ("A", "B:SASL_PLAINTEXT", "C:SASL_SSL", "D:SSL")
 @pytest.mark.parametrize(
     ("keys", "protocol", "kind", "between_nodes", "chosen"),
     [
-        (ALL[::-1], "PLAINTEXT", Forwarder, "PLAINTEXT", "A"),
-        (ALL, "SASL_PLAINTEXT", Forwarder, "PLAINTEXT", "B:SASL_PLAINTEXT"),
-        (ALL, "SSL", Forwarder, "PLAINTEXT", "D:SSL"),
-        (ALL[:3], "SSL", Forwarder, "PLAINTEXT", "C:SASL_SSL"),
-        (ALL[:0:-1], "PLAINTEXT", Forwarder, "PLAINTEXT", "B:SASL_PLAINTEXT"),
-        (ALL, "PLAINTEXT", Forwarder, "SSL", "A"),
-        (ALL, "PLAINTEXT", StaleReads, "PLAINTEXT", "A"),
-        (ALL, "PLAINTEXT", StaleReads, "SSL", "C:SASL_SSL"),
+        (ALL[::-1], "PLAINTEXT", LinkPool, "PLAINTEXT", "A"),
+        (ALL, "SASL_PLAINTEXT", LinkPool, "PLAINTEXT", "B:SASL_PLAINTEXT"),
+        (ALL, "SSL", LinkPool, "PLAINTEXT", "D:SSL"),
+        (ALL[:3], "SSL", LinkPool, "PLAINTEXT", "C:SASL_SSL"),
+        (ALL[:0:-1], "PLAINTEXT", LinkPool, "PLAINTEXT", "B:SASL_PLAINTEXT"),
+        (ALL, "PLAINTEXT", LinkPool, "SSL", "A"),
+        (ALL, "PLAINTEXT", ReadForwarder, "PLAINTEXT", "A"),
+        (ALL, "PLAINTEXT", ReadForwarder, "SSL", "C:SASL_SSL"),
     ],
 )
 @pytest.mark.parametrize("node_id", [1, 2])

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
+from walrusmq.broker.forwarding.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
-from walrusmq.broker.handlers.records.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CreateTopic, NewPartition, RolloverSegment, SetFeatureLevel
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, TopicAlreadyExists

@@ -12,8 +12,8 @@ from support.wire import rights
 from support.wire.wire_sharer import ACCEPT, FOREVER_MS, Sharer, acquired, configure, parts_of, waiting
 
 from walrusmq import Acl, Admin
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.handlers import share_fetch
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.shares.led_queue import LedQueue
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest

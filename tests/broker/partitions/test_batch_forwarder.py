@@ -7,8 +7,8 @@ from support.nodes.scripted_leaders import NOT_LEADER, STORED, TIMED_OUT, Stage,
 from support.timing.clocks import pausable
 from support.waiting import until
 
+from walrusmq.broker.forwarding import batch_forwarder
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.hand_over_batches import (

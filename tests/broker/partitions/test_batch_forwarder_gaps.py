@@ -7,7 +7,7 @@ from support.nodes.scripted_leaders import NOT_LEADER, OTHER_TOPIC_ID, STORED, T
 from support.segments.segment_stores import TOPIC_ID
 from support.timing.virtual_time import with_skipped_waits
 
-from walrusmq.broker.partitions import batch_forwarder
+from walrusmq.broker.forwarding import batch_forwarder
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.segments.log.producers import MAX_SEQUENCE, REFUSAL_MS
 

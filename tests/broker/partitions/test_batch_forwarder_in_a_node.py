@@ -15,9 +15,10 @@ from support.timing.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
+from walrusmq.broker.forwarding import batch_forwarder
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.records import produce_fast_path
-from walrusmq.broker.partitions import batch_forwarder, rollovers
+from walrusmq.broker.partitions import rollovers
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.shares.dead_letters import DeadLetters
 from walrusmq.broker.shares.share_partition import Counts, Rules, State

@@ -5,7 +5,7 @@ from support.nodes.scripted_leaders import OTHER_TOPIC_ID, STORED, Stage
 from support.segments.segment_stores import TOPIC_ID
 from support.timing.virtual_time import with_skipped_waits
 
-from walrusmq.broker.partitions import batch_forwarder
+from walrusmq.broker.forwarding import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOutcome,

@@ -8,7 +8,7 @@ from support.nodes.scripted_leaders import NOT_LEADER, OTHER_TOPIC_ID, STORED, T
 from support.segments.segment_stores import TOPIC_ID
 from support.timing.virtual_time import with_skipped_waits
 
-from walrusmq.broker.partitions.batch_forwarder import TIMEOUT_MS, origin_of
+from walrusmq.broker.forwarding.batch_forwarder import TIMEOUT_MS, origin_of
 from walrusmq.consensus.transport.errors import ConnectionLost, RequestTooLarge, ResponseTimedOut
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.hand_over_batches import (

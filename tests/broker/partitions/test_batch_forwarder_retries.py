@@ -8,7 +8,7 @@ from support.nodes.scripted_leaders import NOT_LEADER, STORED, Stage, response_w
 from support.segments.segment_stores import TOPIC_ID
 from support.timing.virtual_time import with_skipped_waits
 
-from walrusmq.broker.partitions.batch_forwarder import FAILOVER_POLL_S, MAX_UNCONNECTED_TRIES, RETRY_PAUSES_S
+from walrusmq.broker.forwarding.batch_forwarder import FAILOVER_POLL_S, MAX_UNCONNECTED_TRIES, RETRY_PAUSES_S
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.hand_over_batches import HandOverBatchesResponse

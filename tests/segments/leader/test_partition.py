@@ -326,6 +326,7 @@ async def test_a_partition_stays_on_its_node_while_any_share_group_reads_it(stor
 
 async def test_a_partition_may_have_moved_from_a_proposal_until_its_refusal(store) -> None:
     partition = a_partition(store)
+    partition.stop()
 
     partition.begin_move()
     assert partition.may_have_moved

@@ -339,7 +339,7 @@ ONE_REPLICA = (
         "hand-over out of order",
         one_replica.segments_travel,
         checks.READ_ONCE,
-        (Edit("broker.partitions.batch_forwarder:BatchForwarder.begin", "in waiting:", "in reversed(waiting):"),),
+        (Edit("broker.forwarding.batch_forwarder:BatchForwarder.begin", "in waiting:", "in reversed(waiting):"),),
     ),
     Mistake(
         "epoch not incremented",
@@ -585,7 +585,7 @@ ANSWERS = (
         "a former coordinator forwards nothing",
         rotations.admin_clients_meet_moves,
         questions.ANSWERS,
-        (Edit("broker.handlers.guards.moved:_Question._may_forward", '"is_direct", False', '"is_direct", True'),),
+        (Edit("broker.forwarding.admin_forwarder:_Question._may_forward", '"is_direct", False', '"is_direct", True'),),
     ),
     Mistake(
         "a listing names a shard that it has skipped",

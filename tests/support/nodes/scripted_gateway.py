@@ -19,12 +19,12 @@ from unittest.mock import patch
 from support.metadata.handler_fakes import FakeConnection, FakeNode
 from support.timing.virtual_time import with_skipped_waits
 
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.gateway.context import GatewayContext, RelayedSessions
-from walrusmq.broker.gateway.forwarder import Forwarder, collect
+from walrusmq.broker.gateway.link_pool import LinkPool, collect
 from walrusmq.broker.gateway.listener import FORWARDED
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.handlers.records.fetches import Fetches
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, EndSession
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.security.authorizer import UNRESTRICTED
@@ -246,7 +246,7 @@ class ScriptedGateway:
         self,
         serve: Callable[[Asked], Any] = lambda asked: response_to(asked.request),
         *,
-        kind: type[Forwarder] = Forwarder,
+        kind: type[LinkPool] = LinkPool,
         own_ports: dict[str, tuple[str, int]] | None = None,
         **settings: Any,
     ) -> None:

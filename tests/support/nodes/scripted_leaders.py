@@ -12,8 +12,8 @@ from unittest.mock import AsyncMock, Mock
 from support.nodes.embedded import batch_of
 from support.segments.segment_stores import TOPIC_ID
 
+from walrusmq.broker.forwarding.batch_forwarder import BatchForwarder
 from walrusmq.broker.metadata.features import Feature
-from walrusmq.broker.partitions.batch_forwarder import BatchForwarder
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer, decode_batches

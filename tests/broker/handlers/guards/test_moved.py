@@ -14,14 +14,14 @@ from support.wire.group_members import COMMIT_VERSION, commit, commit_request, c
 
 from walrusmq import Acl, Consumer
 from walrusmq.broker.coordination import shards
+from walrusmq.broker.forwarding import admin_forwarder
+from walrusmq.broker.forwarding.admin_answers import is_refused
+from walrusmq.broker.forwarding.admin_rules import AFTER_MOVE, AsIs
+from walrusmq.broker.forwarding.read_forwarder import ReadForwarder
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.listener import FORWARDED
-from walrusmq.broker.gateway.stale_reads import StaleReads
 from walrusmq.broker.handlers import HANDLER_MODULES
-from walrusmq.broker.handlers.guards import moved
-from walrusmq.broker.handlers.guards.after_moves import AFTER_MOVE, AsIs
-from walrusmq.broker.handlers.guards.moved_parts import is_refused
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import SHORT_ELEMENTS
 from walrusmq.cli.kafka_tools import clients as kafka_tools
@@ -73,7 +73,7 @@ QUESTIONS = {
 
 @pytest.fixture(autouse=True)
 def patient_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(moved, "COMMIT_TIMEOUT_S", PATIENCE_S)
+    monkeypatch.setattr(admin_forwarder, "COMMIT_TIMEOUT_S", PATIENCE_S)
     monkeypatch.setattr(shards, "LOAD_WAIT_S", PATIENCE_S)
 
 
@@ -173,8 +173,8 @@ async def test_a_members_commits_are_forwarded_until_it_is_sent_away(
         await move(nodes, 3)
         await introduce(wire, "apache-kafka-java")
         with monkeypatch.context() as stuck:
-            stuck.setattr(moved, "COMMIT_TIMEOUT_S", 0.01)
-            stuck.setattr(StaleReads, "forward", lambda *_: asyncio.Event().wait())
+            stuck.setattr(admin_forwarder, "COMMIT_TIMEOUT_S", 0.01)
+            stuck.setattr(ReadForwarder, "forward", lambda *_: asyncio.Event().wait())
             assert await commit(wire, "b", 9, **named) == ErrorCode.NOT_COORDINATOR
         assert not nodes[1].services.reads().clients
         assert await commit(wire, "b", 10, **named) == ErrorCode.NOT_COORDINATOR
@@ -190,8 +190,8 @@ async def test_a_member_that_may_be_aiokafka_repeats_a_slow_commit_at_the_same_n
         named = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
         await move(nodes, 2)
         with monkeypatch.context() as stuck:
-            stuck.setattr(moved, "COMMIT_TIMEOUT_S", 0.01)
-            stuck.setattr(StaleReads, "forward", lambda *_: asyncio.Event().wait())
+            stuck.setattr(admin_forwarder, "COMMIT_TIMEOUT_S", 0.01)
+            stuck.setattr(ReadForwarder, "forward", lambda *_: asyncio.Event().wait())
             assert await commit(wire, "b", 5, **named) == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
         forwarded = dict(nodes[1].metrics.forwarded)
@@ -199,7 +199,7 @@ async def test_a_member_that_may_be_aiokafka_repeats_a_slow_commit_at_the_same_n
         assert nodes[1].metrics.forwarded == forwarded  # a queued commit doesn't wait
 
         (connection,) = [each for each in nodes[1].listener.connections if each.stalled_commit_s]
-        connection.stalled_commit_s -= moved.COMMIT_TIMEOUT_S
+        connection.stalled_commit_s -= admin_forwarder.COMMIT_TIMEOUT_S
         assert await commit(wire, "b", 7, **named) == 0
         assert await committed(wire, "b") == (7, "")
         assert await member.heartbeat(wire) == ErrorCode.NOT_COORDINATOR
@@ -208,7 +208,7 @@ async def test_a_member_that_may_be_aiokafka_repeats_a_slow_commit_at_the_same_n
 def test_only_a_moved_coordinator_makes_a_commit_worth_repeating() -> None:
     partitions = [OffsetCommitResponsePartition(error_code=code) for code in ErrorCode]
     response = OffsetCommitResponse(topics=[OffsetCommitResponseTopic(partitions=partitions)])
-    run_to_end(moved._ask_to_repeat(response))
+    run_to_end(admin_forwarder._ask_to_repeat(response))
 
     changes = {
         code: each.error_code for code, each in zip(ErrorCode, partitions, strict=True) if each.error_code != code
@@ -219,7 +219,7 @@ def test_only_a_moved_coordinator_makes_a_commit_worth_repeating() -> None:
 async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_refused(
     tmp_path: Path, monkeypatch
 ) -> None:
-    monkeypatch.setattr(moved, "QUEUED_COMMITS_S", PATIENCE_S)
+    monkeypatch.setattr(admin_forwarder, "QUEUED_COMMITS_S", PATIENCE_S)
     async with moving_groups(tmp_path) as (nodes, _), await Wire.to(nodes[1]) as wire:
         await move(nodes, 2)
         requests = [commit_request("b", offset) for offset in range(2, 30)]
@@ -231,13 +231,13 @@ async def test_commits_without_a_membership_are_forwarded_in_order_until_one_is_
 
         # After a refusal, the client commits at the new coordinator. What it has queued here must not follow.
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            patch.setattr(ReadForwarder, "has_room", lambda *_: False)
             assert await commit(wire, "b", 30) == ErrorCode.NOT_COORDINATOR
         assert await commit(wire, "b", 31) == ErrorCode.NOT_COORDINATOR
         assert await committed(wire, "b") == (29, "")
 
         # An admin client stays here, so its later resets must get through.
-        monkeypatch.setattr(moved, "QUEUED_COMMITS_S", 0)
+        monkeypatch.setattr(admin_forwarder, "QUEUED_COMMITS_S", 0)
         assert await commit(wire, "b", 32) == 0
         assert await committed(wire, "b") == (32, "")
 
@@ -250,7 +250,7 @@ async def test_a_librdkafka_member_that_reads_uncommitted_gets_its_offsets_or_is
         assert await committed(wire, "b") == (1, "")
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            patch.setattr(ReadForwarder, "has_room", lambda *_: False)
             wire.send(OffsetFetchRequest(group_id="b"), 7)
             assert await wire.is_closed_by_peer()
 
@@ -312,7 +312,7 @@ async def test_only_a_healthy_node_forwards_and_only_what_a_client_wouldnt_take_
         assert await commit(wire, "b", 5, member_id="m", generation_id_or_member_epoch=0) != ErrorCode.NOT_COORDINATOR
 
         with monkeypatch.context() as patch:
-            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            patch.setattr(ReadForwarder, "has_room", lambda *_: False)
             assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
 
         with monkeypatch.context() as patch:
@@ -325,7 +325,7 @@ async def test_only_a_healthy_node_forwards_and_only_what_a_client_wouldnt_take_
             assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
         assert former.metrics.forwarded == {("ConsumerGroupHeartbeat",): 1, ("OffsetCommit",): 1}
 
-        monkeypatch.setattr(StaleReads, "has_room", lambda *_: False)
+        monkeypatch.setattr(ReadForwarder, "has_room", lambda *_: False)
         former.led.moves.begin_redirecting()
         assert await fetch_error(wire, "b") == ErrorCode.NOT_COORDINATOR
 
@@ -359,7 +359,7 @@ async def test_a_refused_commit_sends_the_connection_away_for_one_more_shard(tmp
             await move(nodes, 2, index=index)
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(StaleReads, "has_room", lambda *_: False)
+            patch.setattr(ReadForwarder, "has_room", lambda *_: False)
             assert [await commit(wire, group, 5, **named) for group in "ab"] == [ErrorCode.NOT_COORDINATOR] * 2
 
         assert [await commit(wire, group, 6, **named) for group in "ab"] == [ErrorCode.NOT_COORDINATOR] * 2

@@ -2,7 +2,7 @@
 
 import pytest
 
-from walrusmq.broker.handlers.records.forwarded_rate import BUSY_BYTES, BUSY_S, ForwardedRate
+from walrusmq.broker.forwarding.forwarded_rate import BUSY_BYTES, BUSY_S, ForwardedRate
 
 
 @pytest.mark.parametrize(

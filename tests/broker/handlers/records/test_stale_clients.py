@@ -19,9 +19,8 @@ from support.wire.producing import put_batch
 from support.wire.reading import found_in, only_partition
 
 from walrusmq import Admin
-from walrusmq.broker.handlers.records import forwarded_rate
+from walrusmq.broker.forwarding import batch_forwarder, forwarded_rate
 from walrusmq.broker.node import Node
-from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.broker.server.dispatcher import LARGEST_POOLED_BYTES
 from walrusmq.client.access import Acl, AclFilter
 from walrusmq.protocol.errors import ErrorCode

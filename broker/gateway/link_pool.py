@@ -1,6 +1,6 @@
 """Holds the *links* (connections to nodes) and the memory for forwarding clients' requests.
 
-The gateway has one `Forwarder`. Another serves the clients of the ordinary ports that still ask a former leader.
+The gateway has one `LinkPool`. Another serves the clients of the ordinary ports that still ask a former leader.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.runtime.work.tasks import end_task, start_task
 
 
-class Forwarder:
+class LinkPool:
     """The links and the response memory of one listener's clients. Both are released when a client disconnects."""
 
     serves_all_listeners = False

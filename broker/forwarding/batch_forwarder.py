@@ -1,4 +1,4 @@
-"""Forwards batches to their partition's leader, pipelined and in order. All forwarding goes through this module.
+"""Forwards batches to their partition's leader, pipelined and in order.
 
 The batches come from the append queue at a rollover, from clients that still use a former leader, and from the gateway.
 Each partition has its own queue here. Four rules keep it in order while leaders change:

@@ -1,7 +1,7 @@
 """Hides the moves of leaders and coordinators from admin clients, which cache much and rarely retry.
 
 A request first waits for a move that is under way. Then this node's handler answers it. If a move has made the handler
-refuse something, the request goes one hop further. ``after_moves.py`` says which APIs are treated so.
+refuse something, the request goes one hop further. ``admin_rules`` says which APIs are treated so.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from functools import partial
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.forwarding.admin_answers import ask_again, is_refused
+from walrusmq.broker.forwarding.admin_rules import ONE_GROUP, OfMember, ToCoordinators, ToLeaders
+from walrusmq.broker.forwarding.stale_clients import GATEWAY_CLIENT_ID, is_past_or_next_leader
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.guards.after_moves import ONE_GROUP, OfMember, ToCoordinators, ToLeaders
-from walrusmq.broker.handlers.guards.moved_parts import ask_again, is_refused
-from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID, is_past_or_next_leader
 from walrusmq.broker.metadata.appliers import FIRST_SEGMENT_ID
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions.move_waits import MOVE_WAIT_S, wait_while

@@ -6,13 +6,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+from walrusmq.broker.forwarding.stale_clients import Entry, count_forwarded, epoch_to_check, read_refusal_here
 from walrusmq.broker.gateway.by_partition import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Scatter, drop_leader_epochs
 from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.fetch import ForwardedFetch
-from walrusmq.broker.gateway.forwarder import Forwarder, collect
+from walrusmq.broker.gateway.link_pool import LinkPool, collect
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan
-from walrusmq.broker.handlers.records.stale_clients import Entry, count_forwarded, epoch_to_check, read_refusal_here
 from walrusmq.broker.handlers.records.subscription import PartitionKey
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest
 from walrusmq.runtime.work.background import import_missing
 
 
-class StaleReads(Forwarder):
+class ReadForwarder(LinkPool):
     """Implements `Reads` for the node's ordinary ports. This node checks ACLs and quotas, as for any other request."""
 
     serves_all_listeners = True

@@ -1,4 +1,4 @@
-"""Declares what a former leader or coordinator does with each API. ``moved.py`` carries that out.
+"""Declares what a former leader or coordinator does with each API. ``admin_forwarder`` carries that out.
 
 An API that isn't in `AFTER_MOVE` can't be served.
 """
@@ -17,7 +17,7 @@ class AsIs(Enum):
     """Why the handler's own answer stands."""
 
     UNAFFECTED = "any node answers, or the request is about the node itself"
-    IN_HANDLER = "the handler forwards it: see records/stale_clients.py"
+    IN_HANDLER = "the handler forwards it: see stale_clients.py"
     REFUSED = "clients look for the right node, and retry"
     LISTING = "each node lists its own shards: see coordination/listing.py"
 

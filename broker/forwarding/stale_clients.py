@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from walrusmq.broker.forwarding.forwarded_rate import ForwardedRate
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
 from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey, WantedPartition
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.protocol.errors import ErrorCode
