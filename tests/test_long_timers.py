@@ -14,7 +14,9 @@ from walrusmq.broker.handlers.records.produce_fast_path import longest_wait_s
 from walrusmq.broker.object_store.bucket import StoreError, Throttled, open_bucket
 from walrusmq.broker.restore.retrying_bucket import RetryingBucket
 from walrusmq.findings.applications import Lag, Remark, _as_remark_if_routine, behind
+from walrusmq.findings.mirrors import about_mirrors
 from walrusmq.protocol.messages.describe_groups import Rebalance
+from walrusmq.protocol.mirrors import Mirror
 from walrusmq.protocol.records.compression import Codec, CodecMissing
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.runtime.work.background import BackgroundPool
@@ -123,3 +125,10 @@ def test_only_a_recent_commit_without_a_member_prevents_a_live_reset(minutes, is
 def test_the_lag_of_a_nightly_job_is_routine_until_it_misses_a_night(hours, is_routine):
     lag = Lag("report", "orders", members=0, records=10, seconds=hours * HOUR_S)
     assert isinstance(_as_remark_if_routine(behind(lag), [lag]), Remark) == is_routine
+
+
+@pytest.mark.parametrize(("minutes", "said"), [(9, "producers wait for orders"), (11, "nothing feeds orders")])
+def test_a_mirror_counts_as_unfed_after_ten_minutes(minutes, said):
+    (finding,) = about_mirrors({"orders": Mirror("kafka:9092", 0, 0)}, minutes * 60_000)
+
+    assert said in str(finding)

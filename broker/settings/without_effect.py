@@ -198,7 +198,7 @@ _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
         "controller.quorum.bootstrap.servers= controller.quorum.voters=",
     ),
     ("all data is in data.dir", AnyText(ConfigType.STRING), "metadata.log.dir"),
-    ("`walrusmq node drain` keeps new segments off a node", AnyText(ConfigType.LIST), "cordoned.log.dirs*="),
+    ("`walrusmq node drain ID` keeps new segments off a node", AnyText(ConfigType.LIST), "cordoned.log.dirs*="),
     ("compacted topics are always compacted", Boolean(), "log.cleaner.enable=true"),
     ("remote.storage.url turns on tiered storage", Boolean(), "remote.log.storage.system.enable=false"),
 )

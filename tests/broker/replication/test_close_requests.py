@@ -125,7 +125,8 @@ class Replica:
         self.config = LogConfig()
         self.has_opened = asyncio.Event()
         self.has_opened.set()
-        self.handler = CloseHandler(bench.parts, self, self, lambda _: self.config, self.has_opened)
+        reads = SimpleNamespace(read=self.read, doubt=self.doubt, written_ms=lambda *_: asyncio.sleep(0, result=0))
+        self.handler = CloseHandler(bench.parts, self, reads, lambda _: self.config, self.has_opened)
 
     @property
     def position(self):

@@ -71,6 +71,7 @@ OTHER_TEXTS = {
     "auto.leader.rebalance.enable": "false",
     "node.draining": "true",
     "allow.fewer.replicas": "true",
+    "allow.incomplete.backup": "true",
     "unclean.leader.election.enable": "true",
     "ready.file": "/run/ready.json",
     "group.share.min.record.lock.duration.ms": "1000",

@@ -102,6 +102,6 @@ class Access:
             missing := sorted(users.difference(await self._ask(job.target, job.target.list_users(), "users")))
         ):
             job.progress.notify(
-                f"passwords can't be copied. Create these users on the target with `walrusmq users add`, unless they "
-                f"have certificates or tokens: {first_few(missing, MAX_NAMED)}"
+                f"passwords can't be copied. Create these users on the target with `walrusmq users add NAME`, unless "
+                f"they have certificates or tokens: {first_few(missing, MAX_NAMED)}"
             )

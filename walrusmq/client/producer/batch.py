@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from walrusmq.client.encoding import Unsent, encode_batch, one_by_one, size_of, timestamps_of
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
-
-if TYPE_CHECKING:
-    from walrusmq.client.enqueued import Enqueued, Span
 
 CLOSED = -1
 MAX_FAILURES = 1000
@@ -176,6 +173,12 @@ class PartitionQueue:
         return f"{self.topic}-{self.partition}" if self.partition >= 0 else repr(self.topic)
 
 
+class OpenSpan(Protocol):
+    """The last `Span` of a batch, which the next one ends."""
+
+    end: int | None
+
+
 class Batch:
     """Records for one partition, or for partition -1 while they wait until their topic's partitions are known."""
 
@@ -214,8 +217,8 @@ class Batch:
         self.losses: Losses | None = None
         """The `Losses` that counts this batch's records, if the batch has failed."""
         self.watchers: list[Callable[[], None]] = []
-        self.readers: tuple[Enqueued, ...] = ()
-        self.span: Span | None = None
+        self.readers: tuple[object, ...] = ()
+        self.span: OpenSpan | None = None
         """The `READERS` of the last record that was enqueued, and its span if it has any."""
 
         self.deadline = deadline
