@@ -15,7 +15,7 @@ from typing import Any
 
 from construct import FormatField
 
-from walrusmq.protocol.compiler import UUID_FORMAT, FieldRun, Source, format_character, min_bytes
+from walrusmq.protocol.compiler import UUID_FORMAT, FieldRun, format_character, min_bytes
 from walrusmq.protocol.errors import MalformedMessage, TooManyElements
 from walrusmq.protocol.layout import MIN_TAGGED_FIELD_BYTES, Absent, StructAdapter, TaggedFields, max_elements
 from walrusmq.protocol.packed import PACKED_PER_ELEMENT, PackedArray, split_rows
@@ -31,6 +31,7 @@ from walrusmq.protocol.primitives import (
     UuidBytes,
     read_uvarint,
 )
+from walrusmq.protocol.source import Source
 
 Decoder = Callable[..., tuple[Any, int]]
 SteppedDecoder = Callable[..., Generator[None, None, tuple[Any, int]]]

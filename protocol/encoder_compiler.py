@@ -13,7 +13,7 @@ from typing import Any
 
 from construct import FormatField
 
-from walrusmq.protocol.compiler import UUID_FORMAT, FieldRun, Source, format_character
+from walrusmq.protocol.compiler import UUID_FORMAT, FieldRun, format_character
 from walrusmq.protocol.errors import LongMessage, UnencodableMessage, ValueOutOfRange
 from walrusmq.protocol.layout import Absent, StructAdapter, TaggedFields, build
 from walrusmq.protocol.packed import PACKED_PER_ELEMENT, EncodedElement
@@ -32,6 +32,7 @@ from walrusmq.protocol.primitives import (
     write_uvarint,
 )
 from walrusmq.protocol.schema import is_declared
+from walrusmq.protocol.source import Source
 
 Encoder = Callable[..., None]
 SteppedEncoder = Callable[..., Generator[None, None, None]]

@@ -3,10 +3,11 @@ import struct
 import pytest
 from construct import Construct
 
-from walrusmq.protocol.compiler import FieldRun, Source, format_character, min_bytes
+from walrusmq.protocol.compiler import FieldRun, format_character, min_bytes
 from walrusmq.protocol.layout import layout
 from walrusmq.protocol.messages.produce import ProduceRequest
 from walrusmq.protocol.primitives import Array, Int16, Int64, String, Uuid, Uvarint
+from walrusmq.protocol.source import Source
 
 
 def test_source_is_indented_by_blocks_and_runs_with_its_constants() -> None:
