@@ -14,8 +14,7 @@ LIBRARIES = {
     "oauth": ["pyjwt[crypto]>=2.10.1"],
     "opentelemetry": ["opentelemetry-api>=1.27"],
     "schema-registry": [
-        "avro>=1.12",
-        "jsonschema>=4.18",
+        "jsonschema-specifications>=2023.12.1",
         "regex>=2024.4",
         "protobuf>=5.26.1",
         "googleapis-common-protos>=1.63.1",

@@ -17,7 +17,7 @@ from walrusmq.broker.settings.logins import MECHANISMS, mechanisms_in
 from walrusmq.broker.settings.node_settings import CLUSTER_SETTINGS, Settings
 
 #: The packages whose presence shows that an extra is installed. They are only located, since imports slow a start down.
-EXTRAS = {CODECS_EXTRA: ("cramjam",), SCHEMAS_EXTRA: ("avro", "jsonschema", "google")}
+EXTRAS = {CODECS_EXTRA: ("cramjam",), SCHEMAS_EXTRA: ("jsonschema_specifications", "google")}
 
 
 def profile_of(settings: Settings) -> NodeProfile:

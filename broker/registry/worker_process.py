@@ -15,8 +15,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import IO, Any, cast
 
-from walrusmq.runtime.limits.process import skip_slow_imports
-
 MAX_CALL_S = 30.0
 """A process that needs longer for one call is killed, since all other calls wait behind it."""
 
@@ -107,7 +105,6 @@ class WorkerProcess:
 def serve() -> None:
     """The child's program."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the child too, but only its parent ends it.
-    skip_slow_imports()
 
     requests = sys.stdin.buffer
     answers = sys.stdout.buffer

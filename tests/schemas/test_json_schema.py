@@ -3,6 +3,7 @@
 import json
 import random
 import socket
+from collections import Counter
 from contextlib import suppress
 from datetime import date
 
@@ -25,6 +26,8 @@ from support.json_schemas import (
     having,
     parse,
 )
+from support.releases.interpreted_schemas import outcome
+from support.seeds import seeds
 
 from walrusmq.schemas.json_schema import JsonSchema, patterns
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
@@ -327,6 +330,34 @@ def test_linked_schemas_accept_the_same_values_as_the_library():
         assert ours.problems(parse(schema)) == [], seed
         for value in (some_value(rng) for _ in range(10)):
             assert fits(ours, value) == theirs.is_valid(value), (seed, value)
+
+
+@pytest.mark.parametrize("seed", seeds(1, 30))
+def test_values_get_the_bytes_and_the_verdicts_of_0_13(seed, old):
+    """Where a value has several flaws, the two may name different ones."""
+    ends = Counter()
+    for number in range(100):
+        rng = random.Random(f"{seed} {number}")
+        draft = rng.choice([DRAFT_7, DRAFT_2019, DRAFT_2020])
+        schema = some_schema(rng, draft, has_one_of=True)
+        if rng.random() < 0.3:
+            schema |= rng.choice(
+                [{"unevaluatedItems": some_schema(rng, draft, 1)}, {"minContains": 2}, {"maxContains": 1}]
+            )
+        ours, theirs = parse(schema), old.JsonSchema.parse(json.dumps(schema), {})
+
+        for value in (some_value(rng) for _ in range(10)):
+            end, wanted = outcome(ours.encode, value), outcome(theirs.encode, value)
+            assert end == wanted or end[0] == wanted[0] == "refused", (schema, value)
+            ends[end[0], end == wanted] += 1
+    assert min(ends["value", True], ends["refused", True]) > 5 * ends["refused", False], ends
+
+
+@pytest.mark.parametrize("keyword", ["allOf", "anyOf"])
+def test_a_wide_schema_cannot_multiply_the_work_of_a_long_array(keyword):
+    parts = [{"minimum": 2 if keyword == "anyOf" else 0}] * 500 + [INTEGER]
+    with pytest.raises(DoesNotFit, match="steps"):
+        parse({"items": {keyword: parts}}).encode([1] * 500)
 
 
 ODD = [None, True, -1, 1e308, 10**400, "", "#", "#a", "#/x", "#/properties", "//[", "(", [], [{}], ["a"], {}, {"a": 1}]

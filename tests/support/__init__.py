@@ -7,6 +7,6 @@
 - `disks` and `timing` control a node's surroundings, and ``profiles`` imitates other operating systems.
 - `external` runs other people's programs, `releases` records our earlier ones, and `wire_vectors` checks the codecs.
 
-`avro_schemas` and `json_schemas` write schemas. Tests of every kind use `waiting`, `ports`, `seeds`, `skips` and
-`systems`. `background_errors` and `hangs` watch every test.
+`avro_schemas` and `json_schemas` write schemas, and `random_avro` invents them. Tests of every kind use `waiting`,
+`ports`, `seeds`, `skips` and `systems`. `background_errors` and `hangs` watch every test.
 """

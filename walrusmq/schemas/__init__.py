@@ -5,6 +5,8 @@
 - ``formats`` finds a format's class by its name, and says what to install if a library is missing.
 - ``sources`` parses and compares schemas for the registry, with a cache.
 - ``objects`` takes dataclasses and pydantic models apart, and ``building`` builds them from decoded values.
+  For that, ``hints`` reads their annotations, and ``conversions`` turns a value into what an annotation names.
+- ``mismatch`` is the error that collects the path to a field.
 - ``limits`` has the limits on size, depth and steps that all formats share.
 - ``json_text`` reads and prints the JSON in which two of the formats are written.
 - ``avro`` is the Avro format.

@@ -10,8 +10,8 @@ from walrusmq.schemas.schema import InvalidSchema, Schema
 
 # For each format: its module, its class, and the libraries that the module imports.
 _FORMATS = {
-    "AVRO": ("walrusmq.schemas.avro", "AvroSchema", ("avro",)),
-    "JSON": ("walrusmq.schemas.json_schema", "JsonSchema", ("jsonschema",)),
+    "AVRO": ("walrusmq.schemas.avro", "AvroSchema", ()),
+    "JSON": ("walrusmq.schemas.json_schema", "JsonSchema", ("jsonschema_specifications",)),
     "PROTOBUF": ("walrusmq.schemas.protobuf", "ProtobufSchema", ("google.protobuf", "google.type")),
 }
 SCHEMA_TYPES = tuple(_FORMATS)

@@ -26,7 +26,7 @@ class Framed(NamedTuple):
 
 def frame(schema_id: int, payload: bytes) -> bytes:
     """A key or value that names its schema by id."""
-    return bytes([BY_ID]) + schema_id.to_bytes(ID_BYTES) + payload
+    return schema_id.to_bytes(1 + ID_BYTES) + payload  # The first byte is BY_ID, which is zero.
 
 
 def unframe(data: bytes, headers: Sequence[tuple[str, bytes | None]] = (), *, is_key: bool = False) -> Framed | None:
@@ -34,6 +34,9 @@ def unframe(data: bytes, headers: Sequence[tuple[str, bytes | None]] = (), *, is
 
     A schema id header takes precedence over the data's first bytes. If it is repeated, the last header counts.
     """
+    if not headers:
+        return _by_id(data)
+
     wanted = KEY_HEADER if is_key else VALUE_HEADER
     header = next((value for name, value in reversed(headers) if name == wanted), None)
     if not header:
@@ -47,4 +50,5 @@ def _by_id(data: bytes) -> Framed | None:
     if len(data) <= ID_BYTES or data[0] != BY_ID:
         return None
     schema_id = int.from_bytes(data[1 : 1 + ID_BYTES])
-    return Framed(schema_id, data[1 + ID_BYTES :]) if schema_id <= MAX_ID else None
+    # This runs for each record, and a NamedTuple's own constructor would double its time.
+    return tuple.__new__(Framed, (schema_id, data[1 + ID_BYTES :])) if schema_id <= MAX_ID else None

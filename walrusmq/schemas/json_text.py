@@ -6,7 +6,10 @@ import json
 import math
 import re
 import sys
+from collections import Counter, deque
+from collections.abc import Iterator
 from decimal import Decimal
+from functools import cache
 from typing import Any
 
 from walrusmq.schemas.limits import MAX_DEPTH, MAX_SCHEMA_BYTES
@@ -17,6 +20,9 @@ MAX_SHOWN_CHARACTERS = 60
 MAX_DIGITS = 1000
 """The most characters that one number may have."""
 
+_TOO_DEEP = f"it nests more than {MAX_DEPTH} levels deep"
+_CONTAINERS = (dict, list)
+_PLAIN = frozenset((str, int, float, bool, type(None)))
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _ESCAPE = re.compile(r"\\(?:u[0-9a-f]{4}|.)")
 _STRING_OR_COMMENT = re.compile(r'"(?>[^"\\]|\\.)*+"?|//[^\r\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
@@ -36,7 +42,7 @@ def read_schema(text: str) -> Any:
     """
     check_size(text)
     try:
-        document = read(text.removeprefix("\ufeff"), parse_float=_fraction, make_object=dict)
+        document = _read(_SCHEMA_DECODER, text.removeprefix("\ufeff"))
     except ValueError as error:
         raise InvalidSchema(f"The schema is not valid JSON: {error}.") from None
     return document
@@ -57,21 +63,61 @@ def check_size(text: str) -> None:
         raise InvalidSchema(f"The schema is larger than {MAX_SCHEMA_BYTES:,} bytes. Split it, and use references.")
 
 
-def read(text: str, parse_float: Any = None, make_object: Any = None) -> Any:
+def read(text: str) -> Any:
     """Like ``json.loads``, but repeated keys, NaN, lone surrogates and deep nesting raise ``ValueError`` too."""
-    try:
-        document = json.loads(text, object_pairs_hook=make_object or _object, parse_float=parse_float)
-    except json.JSONDecodeError as error:
-        raise ValueError(f"line {error.lineno}, column {error.colno}: {error.msg.removesuffix(' at')}") from None
-    except RecursionError:
-        raise ValueError(f"it nests more than {MAX_DEPTH} levels deep") from None
-    _check_values(document)
-    return document
+    return _read(_DECODER, text)
 
 
 def read_exactly(text: str) -> Any:
     """Like `read`, but a number that a float would round is an int or a `Fraction`."""
-    return read(text, parse_float=_exact_number)
+    return _read(_EXACT_DECODER, text)
+
+
+def _read(decoder: json.JSONDecoder, text: str) -> Any:
+    try:
+        document = decoder.decode(text)
+    except json.JSONDecodeError as error:
+        problem = "Unexpected UTF-8 BOM" if text.startswith("\ufeff") else error.msg.removesuffix(" at")
+        raise ValueError(f"line {error.lineno}, column {error.colno}: {problem}") from None
+    except RecursionError:
+        raise ValueError(_TOO_DEEP) from None
+
+    # The text shows at a glance that most documents can have neither flaw.
+    if "\\ud" in text or "\\uD" in text or not (text.isascii() or _SURROGATE.search(text) is None):
+        for level in _levels(document):
+            _refuse_surrogates(level)
+    elif text.count("[") + text.count("{") > MAX_DEPTH:
+        deque(_levels(document), maxlen=0)
+    return document
+
+
+def _levels(document: Any) -> Iterator[list[Any]]:
+    """Yield the values of each level of nesting. Raises ``ValueError`` if there are too many levels."""
+    level = [document]
+    for _ in range(MAX_DEPTH + 1):
+        yield level
+        below: list[Any] = []
+        for value in level:
+            if isinstance(value, _CONTAINERS):
+                below += value.values() if isinstance(value, dict) else value
+
+        if not below:
+            return
+        level = below
+    raise ValueError(_TOO_DEEP)
+
+
+def _refuse_surrogates(level: list[Any]) -> None:
+    for value in level:
+        for text in value if isinstance(value, dict) else (value,):
+            if isinstance(text, str) and _SURROGATE.search(text):
+                raise ValueError(f"{shown(text)} has half of a surrogate pair")
+
+
+def _finite(spelling: str) -> float:
+    if not math.isfinite(number := float(spelling)):
+        raise ValueError("a number is NaN, infinite or too large")
+    return number
 
 
 def _exact_number(spelling: str) -> float:
@@ -80,15 +126,25 @@ def _exact_number(spelling: str) -> float:
 
     number = _fraction(spelling)
     exact = Decimal(spelling)
-    if not math.isfinite(number) or exact == Decimal(repr(number)):
+    if exact == Decimal(repr(number)):
         return float(number)
     return int(exact) if exact == exact.to_integral_value() else number
 
 
+def write(value: Any, comma: str = ", ", colon: str = ": ") -> str:
+    """Like ``json.dumps``, but text stays as it is, and NaN raises ``ValueError``."""
+    return _encoder(comma, colon).encode(value)
+
+
+@cache
+def _encoder(comma: str, colon: str) -> json.JSONEncoder:
+    return json.JSONEncoder(separators=(comma, colon), ensure_ascii=False, allow_nan=False)
+
+
 def write_exactly(value: Any, comma: str = ", ", colon: str = ": ") -> str:
-    """Like ``json.dumps``, but a `Fraction` keeps its digits."""
+    """Like `write`, but a `Fraction` keeps its digits."""
     if not _has_fraction(value):
-        return json.dumps(value, separators=(comma, colon), ensure_ascii=False)
+        return write(value, comma, colon)
     if isinstance(value, dict):
         pairs = (write_exactly(key) + colon + write_exactly(item, comma, colon) for key, item in value.items())
         return "{" + comma.join(pairs) + "}"
@@ -98,47 +154,33 @@ def write_exactly(value: Any, comma: str = ", ", colon: str = ": ") -> str:
 
 
 def _has_fraction(value: Any) -> bool:
-    if isinstance(value, dict | list):
-        return any(map(_has_fraction, value.values() if isinstance(value, dict) else value))
-    return isinstance(value, Fraction)
-
-
-def _check_values(document: Any) -> None:
-    level = [document]
-    for _ in range(MAX_DEPTH + 1):
-        below: list[Any] = []
-        for value in level:
-            if isinstance(value, dict):
-                below += value
-                below += value.values()
-            elif isinstance(value, list):
-                below += value
-            elif isinstance(value, str) and _SURROGATE.search(value):
-                raise ValueError(f"{shown(value)} has half of a surrogate pair")
-            elif isinstance(value, float) and not math.isfinite(value):
-                raise ValueError("a number is NaN, infinite or too large")
-
-        if not below:
-            return
-        level = below
-    raise ValueError(f"it nests more than {MAX_DEPTH} levels deep")
+    if not isinstance(value, _CONTAINERS):
+        return isinstance(value, Fraction)
+    for item in value.values() if isinstance(value, dict) else value:
+        if type(item) not in _PLAIN and _has_fraction(item):
+            return True
+    return False
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    result: dict[str, Any] = {}
-    for key, value in pairs:
-        if key in result:
-            raise ValueError(f"an object has the key {shown(key)} twice")
-        result[key] = value
+    result = dict(pairs)
+    if len(result) < len(pairs):
+        repeated = next(key for key, count in Counter(key for key, _ in pairs).items() if count > 1)
+        raise ValueError(f"an object has the key {shown(repeated)} twice")
     return result
 
 
 def _fraction(spelling: str) -> Fraction:
     if len(spelling) > MAX_DIGITS or len(spelling.lower().partition("e")[2]) > len("+0308"):
         raise ValueError(f"the number {shown(spelling)} is too long")
-    number = Fraction(spelling)
+    number = Fraction(_finite(spelling))
     number.spelling = spelling
     return number
+
+
+_DECODER = json.JSONDecoder(object_pairs_hook=_object, parse_float=_finite, parse_constant=_finite)
+_EXACT_DECODER = json.JSONDecoder(object_pairs_hook=_object, parse_float=_exact_number, parse_constant=_finite)
+_SCHEMA_DECODER = json.JSONDecoder(parse_float=_fraction, parse_constant=_finite)
 
 
 def printed(value: Any) -> str:

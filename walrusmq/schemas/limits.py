@@ -31,8 +31,9 @@ class Budget:
         self._left = self._steps = steps
 
     @classmethod
-    def for_input(cls, size_bytes: int) -> "Budget":
-        return cls(min(BASE_STEPS + STEPS_PER_BYTE * size_bytes, MAX_STEPS))
+    def for_input(cls, size_bytes: int, times: int = 1) -> "Budget":
+        steps = BASE_STEPS + STEPS_PER_BYTE * size_bytes
+        return cls(times * (steps if steps < MAX_STEPS else MAX_STEPS))
 
     def spend(self, steps: int = 1, *, depth: int = 0) -> None:
         """Count steps. Raises ``LimitExceeded`` once the steps are used up, or if ``depth`` is too great."""

@@ -10,13 +10,18 @@ from collections.abc import Mapping, Set
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import PurePath
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from walrusmq.schemas.limits import MAX_DEPTH
 from walrusmq.schemas.schema import DoesNotFit
+
+MAX_CACHED_CLASSES = 1024
+"""Looking at a class is slow, so the results are cached."""
+SCALARS: frozenset[type] = frozenset((str, int, float, bool, type(None)))
 
 
 class Fields(dict[str, Any]):
@@ -25,7 +30,7 @@ class Fields(dict[str, Any]):
     __slots__ = ("name", "with_other_defaults")
 
     def __init__(self, name: str, values: Mapping[str, Any], with_other_defaults: Set[str] = frozenset()) -> None:
-        super().__init__(values)
+        dict.__init__(self, values)
         self.name = name
         """The name of the class or record, which chooses between a union's branches."""
         self.with_other_defaults = with_other_defaults
@@ -42,73 +47,118 @@ def has_fields(kind: Any) -> bool:
     return isinstance(kind, type) and (dataclasses.is_dataclass(kind) or is_model(kind))
 
 
-def is_object(value: Any) -> bool:
-    """Whether this is an instance of a dataclass or pydantic model, and not also a container, string or enum."""
-    return has_fields(type(value)) and not isinstance(value, Mapping | list | tuple | str | Enum)
+class Layout(NamedTuple):
+    """The fields of a dataclass or a pydantic model."""
+
+    is_model: bool
+    attributes: dict[str, str]
+    """The attribute for each field's name, which may be a model's alias."""
+    with_other_defaults: frozenset[str]
+
+
+@lru_cache(MAX_CACHED_CLASSES)
+def layout_of(kind: Any) -> Layout | None:
+    """None unless the class has fields, and isn't also a container, string or enum."""
+    if not has_fields(kind) or issubclass(kind, Mapping | list | tuple | str | Enum):
+        return None
+
+    if is_model(kind):
+        declared = {field.serialization_alias or name: (name, field) for name, field in kind.model_fields.items()}
+        others = [key for key, (_, field) in declared.items() if not field.is_required() and field.default is not None]
+        return Layout(True, {key: name for key, (name, _) in declared.items()}, frozenset(others))
+
+    fields = dataclasses.fields(kind)
+    others = [
+        field.name
+        for field in fields
+        if field.default_factory is not dataclasses.MISSING
+        or not (field.default is None or field.default is dataclasses.MISSING)
+    ]
+    return Layout(False, {field.name: field.name for field in fields}, frozenset(others))
+
+
+def is_object(value: object) -> bool:
+    """Whether this is an instance of a class that has a `Layout`."""
+    kind: Any = type(value)
+    return layout_of(kind) is not None
+
+
+def is_dataclass_instance(value: object) -> bool:
+    kind: Any = type(value)
+    return (layout := layout_of(kind)) is not None and not layout.is_model
+
+
+def dumped(model: Any, *, for_json: bool = False) -> Any:
+    """What pydantic makes of a model."""
+    return model.model_dump(mode="json" if for_json else "python", by_alias=True, round_trip=True)
+
+
+def opened(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
+    """Turn an object into `Fields`, another container into a list, and keys into text. Raises ``DoesNotFit``.
+
+    A container is always a new one. What is inside it may still need the same.
+    """
+    kind: Any = type(value)
+    if layout := layout_of(kind):
+        if layout.is_model:
+            return opened(_with_names(dumped(value, for_json=for_json), value), for_json=for_json, depth=depth)
+        values = {name: getattr(value, name) for name in layout.attributes}
+        return Fields(kind.__name__, values, layout.with_other_defaults)
+
+    if isinstance(value, dict | Mapping):
+        values = {as_key(key): item for key, item in value.items()}
+        return Fields(value.name, values, value.with_other_defaults) if isinstance(value, Fields) else values
+    if isinstance(value, list | tuple):
+        return list(value)
+    if isinstance(value, Set):  # Equal sets must give equal bytes, or equal keys would go to different partitions.
+        return sorted((taken_apart(item, for_json=for_json, depth=depth + 1) for item in value), key=repr)
+    return value
 
 
 def taken_apart(value: Any, *, for_json: bool = False, depth: int = 0) -> Any:
-    """Turn objects into `Fields`, other containers into lists, and keys into text. Raises ``DoesNotFit``.
-
-    With ``for_json``, enums and the values that `as_text` knows are converted too.
-    """
+    """Like `opened`, at all levels. With ``for_json``, enums and the values that `as_text` knows are converted too."""
     if depth > MAX_DEPTH:
         raise DoesNotFit(f"the value nests more than {MAX_DEPTH} levels deep.")
 
-    def inner(item: Any) -> Any:
-        return taken_apart(item, for_json=for_json, depth=depth + 1)
+    parts = opened(value, for_json=for_json, depth=depth)
+    if not isinstance(parts, dict | list):
+        if not for_json:
+            return parts
+        return taken_apart(parts.value, for_json=True, depth=depth + 1) if isinstance(parts, Enum) else as_text(parts)
 
-    if is_object(value) and is_model(type(value)):
-        dumped = value.model_dump(mode="json" if for_json else "python", by_alias=True, round_trip=True)
-        return _with_names(inner(dumped), value)
-
-    if is_object(value):
-        fields = dataclasses.fields(value)
-        others = {
-            field.name
-            for field in fields
-            if field.default_factory is not dataclasses.MISSING
-            or not (field.default is None or field.default is dataclasses.MISSING)
-        }
-        return Fields(type(value).__name__, {field.name: inner(getattr(value, field.name)) for field in fields}, others)
-
-    if isinstance(value, Mapping):
-        return {_as_key(key): inner(item) for key, item in value.items()}
-    if isinstance(value, list | tuple):
-        return [inner(item) for item in value]
-    if isinstance(value, Set):  # Equal sets must give equal bytes, or equal keys would go to different partitions.
-        return sorted(map(inner, value), key=repr)
-
-    if not for_json:
-        return value
-    return inner(value.value) if isinstance(value, Enum) else as_text(value)
+    for key, item in parts.items() if isinstance(parts, dict) else enumerate(parts):
+        if type(item) not in SCALARS:
+            parts[key] = taken_apart(item, for_json=for_json, depth=depth + 1)
+    return parts
 
 
-def _with_names(dumped: Any, original: Any) -> Any:
+def _with_names(parts: Any, original: Any) -> Any:
     """Give the dicts that pydantic has made the names of the classes that they came from."""
-    if getattr(original, "__pydantic_root_model__", False):
-        return _with_names(dumped, original.root)
-    if isinstance(dumped, list) and isinstance(original, list | tuple) and len(dumped) == len(original):
-        return list(map(_with_names, dumped, original))
-    if not isinstance(dumped, dict):
-        return dumped
+    kind: Any = type(original)
+    layout = layout_of(kind)
+    if layout and getattr(kind, "__pydantic_root_model__", False):
+        return _with_names(parts, original.root)
+    if isinstance(parts, list | tuple) and isinstance(original, list | tuple) and len(parts) == len(original):
+        return parts if SCALARS.issuperset(map(type, parts)) else list(map(_with_names, parts, original))
+    if not isinstance(parts, dict):
+        return parts
+
+    if layout:
+        named = Fields(kind.__name__, parts, layout.with_other_defaults if layout.is_model else frozenset())
+        for key, item in parts.items():
+            if type(item) not in SCALARS:
+                named[key] = _with_names(item, getattr(original, layout.attributes.get(key) or as_key(key), None))
+        return named
     if isinstance(original, Mapping):
-        originals = {_as_key(key): item for key, item in original.items()}
-        return {key: _with_names(item, originals.get(key)) for key, item in dumped.items()}
-    if not is_object(original):
-        return dumped
-
-    declared = getattr(type(original), "model_fields", {})
-    names: dict[str, str] = {field.serialization_alias or name: name for name, field in declared.items()}
-    defaults = {key: declared[name].default for key, name in names.items() if not declared[name].is_required()}
-    others = {key for key, default in defaults.items() if default is not None}
-
-    values = {key: _with_names(item, getattr(original, names.get(key) or key, None)) for key, item in dumped.items()}
-    return Fields(type(original).__name__, values, others)
+        originals = opened(original)
+        return {key: _with_names(item, originals.get(as_key(key))) for key, item in parts.items()}
+    return parts
 
 
-def _as_key(key: Any) -> Any:
+def as_key(key: Any) -> Any:
     """Turn a map's key into text. A bool is an int too, and becomes ``true`` or ``false``, as in JSON."""
+    if type(key) is str:
+        return key
     key = as_text(key.value if isinstance(key, Enum) else key)
     return str(key).lower() if isinstance(key, int) else key
 

@@ -6,7 +6,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Flag, auto
-from typing import Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+
+if TYPE_CHECKING:
+    from walrusmq.schemas.building import Builder
 
 
 class InvalidSchema(ValueError):
@@ -115,6 +118,10 @@ class Schema(ABC):
         With ``as_json``, the result suits ``json.dumps``. Like ``encode``, it raises ``DoesNotFit``.
         """
 
-    def decode_for_class(self, data: bytes, name: str) -> Any:
-        """Decode a value for a `Builder` of the class with this name. Records keep their names, as `Fields`."""
-        return self.decode(data)
+    def holds_only_dicts(self) -> bool:
+        """Whether `decode` certainly returns a dict."""
+        return False
+
+    def build(self, data: bytes, builder: Builder) -> Any:
+        """Decode a value into an instance of the builder's class. Raises ``DoesNotFit``."""
+        return builder.build(self.decode(data))

@@ -191,11 +191,14 @@ def test_without_the_extra_commands_say_what_to_install(run, walrus, monkeypatch
     save("o.proto", TEXTS["PROTOBUF"])
     walrus.send("o", b"\0\0\0\0\1\0")
     with planned_registry() as other:
-        other.answers = [(200, {"schema": '"int"', "subject": "s", "version": 1, "id": 1})] * 2
+        other.answers = [(200, {"schema": "{}", "schemaType": "JSON", "subject": "s", "version": 1, "id": 1})] * 2
         monkeypatch.setattr(formats, "_is_installed", lambda _: False)
         for line in ("schemas check o.proto", "consume o", "produce o 1 --schema s"):
             code, _, err = run(f"{line} --schema-registry {other.url}")
             assert (code, 'the extra "schema-registry": pip install' in err) == (1, True)
+
+        other.answers = [(200, {"schema": '"int"'})]
+        assert run(f"consume o --schema-registry {other.url}")[:2] == (0, "0\n"), "Avro needs no library"
 
 
 def test_a_named_registry_gets_its_own_tls_and_login(run, tmp_path):

@@ -4,7 +4,7 @@
 >>> from walrusmq.broker.node import Node
 >>> from walrusmq.cli.serve import command
 >>> def replace(name, stand_in=lambda *_: None): patch.setattr(command, name, stand_in)
->>> for name in ("log_to_stderr", "watch_loop", "collect_garbage_quickly", "skip_slow_imports"): replace(name)
+>>> for name in ("log_to_stderr", "watch_loop", "collect_garbage_quickly"): replace(name)
 >>> replace("run_server", asyncio.run); replace("_manage_freed_memory", lambda: sleep(0))
 >>> replace("_stop_at_signals", lambda extra_s: asyncio.get_running_loop().call_later(10 + extra_s(), asyncio.current_task().cancel))
 >>> replace("_end_in_time", lambda extra_s=0.0: print(f"must exit in time, with {extra_s:g} s for the store"))

@@ -125,7 +125,7 @@ def parsed(kind, schema):
 
 def there_and_back(schema, value, into=None):
     into = into or type(value)
-    return Builder(into).build(schema.decode_for_class(schema.encode(value), into.__name__))
+    return schema.build(schema.encode(value), Builder(into))
 
 
 @pytest.mark.parametrize("kind", SCHEMAS)

@@ -30,7 +30,7 @@ from walrusmq.cli.serve.log_lines import aim_logged_commands, log_to_stderr
 from walrusmq.cli.serve.ready_file import JsonFile, Readiness
 from walrusmq.cli.serve.settings_command import PRESET, settings_command
 from walrusmq.runtime.limits.log_budget import LogBudget
-from walrusmq.runtime.limits.process import collect_garbage_quickly, skip_slow_imports
+from walrusmq.runtime.limits.process import collect_garbage_quickly
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.system import system
 
@@ -163,7 +163,6 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
 
             _announce(node, as_json)
             collect_garbage_quickly()
-            skip_slow_imports()
             await node.has_failed.wait()
         return _code_for(node.failure)
     except asyncio.CancelledError:

@@ -58,7 +58,7 @@ def _is_json(text: str) -> bool:
 async def _parse_schema(registry: SchemaRegistry, text: SchemaText, count_map_entries: bool | None) -> Any:
     schema: Any = await parsed(registry, text)
     if text.schema_type == "PROTOBUF" and count_map_entries is not None:
-        schema.positions.settle(count_map_entries)
+        schema.settle(count_map_entries)
     return schema
 
 
@@ -251,6 +251,7 @@ class SchemaDeserializer(LoadingDeserializer):
 
         self._reader = None if reader_schema is None else _parse_reader(avro_schema_from(reader_schema))
         self._into = into
+        self._is_generated = hasattr(into, "DESCRIPTOR")
         self._count_map_entries = count_map_entries
         self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None
         self._loaded: BoundedDict[Hashable, Any] = BoundedDict(MAX_LOADED_SCHEMAS)
@@ -262,11 +263,10 @@ class SchemaDeserializer(LoadingDeserializer):
         if framed is None:
             return None
         with self._lock:
-            found = self._loaded.get(framed.schema)
-            if found is None or (isinstance(found, Unknown) and found.until_s < clocks.steady_s()):
-                return framed.schema
-            self._loaded.use(framed.schema)
-            return None
+            found = self._loaded.use(framed.schema)
+        if found is None or (isinstance(found, Unknown) and found.until_s < clocks.steady_s()):
+            return framed.schema
+        return None
 
     async def load(self, missing: Any) -> None:
         found: Schema | Unknown
@@ -291,24 +291,27 @@ class SchemaDeserializer(LoadingDeserializer):
         if framed is None:
             raise DoesNotFit("it names no schema: it was written without a registry's serializer")
 
-        schema = self._loaded.get(framed.schema)
-        if schema is None:
-            raise ClientError(f"schema {framed.schema} isn't loaded: await deserializer.decode(data) instead")
+        named, payload = framed
+        try:
+            schema = self._loaded[named]
+        except KeyError:
+            raise ClientError(f"schema {named} isn't loaded: await deserializer.decode(data) instead") from None
         if isinstance(schema, Unknown):
             raise DoesNotFit(schema.why)
 
         if (builder := self._builder) is not None:
-            if builder.may_wrap and builder.wraps(value := schema.decode(framed.payload, as_json=as_json)):
+            may_wrap = builder.may_wrap and (builder.may_wrap_dicts or not schema.holds_only_dicts())
+            if may_wrap and builder.wraps(value := schema.decode(payload, as_json=as_json)):
                 return builder.kind(value)
-            return builder.build(schema.decode_for_class(framed.payload, builder.kind.__name__))
+            return schema.build(payload, builder)
 
-        if not hasattr(self._into, "DESCRIPTOR"):
-            value = schema.decode(framed.payload, as_json=as_json)
+        if not self._is_generated:
+            value = schema.decode(payload, as_json=as_json)
             return value if self._into is None else self._into(value)
 
         if not hasattr(schema, "serialized"):
-            raise DoesNotFit(f"schema {framed.schema} isn't Protobuf")
-        return schema.decode(framed.payload, into=self._into)
+            raise DoesNotFit(f"schema {named} isn't Protobuf")
+        return schema.decode(payload, into=self._into)
 
     async def decode(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Any:
         """Decode a key or value outside a consumer. Raises DoesNotFit and RegistryError."""

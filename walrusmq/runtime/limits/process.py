@@ -64,11 +64,6 @@ def peak_bytes_and_max_files() -> tuple[int, int] | None:
     return None if peak_bytes is None else (peak_bytes, system.file_limit() or -1)
 
 
-def skip_slow_imports() -> None:
-    """Keep jsonschema from importing an optional format checker, which takes seconds. We never check formats."""
-    sys.modules.setdefault("rfc3987_syntax", None)  # type: ignore[arg-type]
-
-
 def collect_garbage_quickly() -> None:
     """Make full garbage collections scan only the objects created since the last one.
 

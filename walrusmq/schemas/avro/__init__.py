@@ -1,14 +1,14 @@
-"""Avro. The ``avro`` library encodes the primitive types, and knows which of them can be promoted to which.
-
-We traverse records, collections and unions ourselves, to limit the work and to name the field in each error.
+"""Avro. It needs no library: a schema's encoder and decoder are Python code that is generated from it.
 
 - ``schema`` is the format's class.
 - ``model`` has the types that a schema consists of.
 - ``parser`` checks a schema's text and builds its types.
 - ``printer`` prints those types as Avro's Java library does.
-- ``compatibility`` says why one type can't read another's data.
-- ``encoder`` and ``decoder`` turn values into bytes and back.
-- ``resolver`` decodes one schema's data as another schema describes it.
+- ``compatibility`` says why one type can't read another's data, and ``logical_changes`` what a registry overlooks.
+- ``encoder`` and ``decoder`` generate the code, with the help of ``generating``. Begin there.
+- ``binary`` reads and writes long numbers for that code. ``values`` checks unusual values, and ``unions`` chooses a
+  branch.
+- ``resolver`` decides how a reader's schema takes a writer's data.
 - ``logical`` converts dates, times, decimals and UUIDs.
 """
 

@@ -6,16 +6,20 @@ The *writer* is the schema that encoded the data, and the *reader* is the schema
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cache
 
-from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType
-from avro.schema import PrimitiveSchema
-
-from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type
+from walrusmq.schemas.avro.model import NO_DEFAULT, Field, Type
 from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.schema import Problem
 
 _NEW_FIELD = "Keep the type, or add a field of another name with a default."
+_PROMOTIONS = {
+    "int": ("long", "float", "double"),
+    "long": ("float", "double"),
+    "float": ("double",),
+    "string": ("bytes",),
+    "bytes": ("string",),
+}
+"""The other types that can read each type."""
 
 
 class Comparison:
@@ -94,11 +98,5 @@ def has_name_of(reader: Type, writer: Type, budget: Budget) -> bool:
     return reader.name == writer.name or writer.full_name in reader.aliases
 
 
-@cache
 def is_promoted(reader_kind: str, writer_kind: str) -> bool:
-    if reader_kind not in PRIMITIVES or writer_kind not in PRIMITIVES:
-        return False
-    reader = PrimitiveSchema(reader_kind)  # type: ignore[no-untyped-call]
-    writer = PrimitiveSchema(writer_kind)  # type: ignore[no-untyped-call]
-    verdict = ReaderWriterCompatibilityChecker().get_compatibility(reader, writer)  # type: ignore[no-untyped-call]
-    return verdict.compatibility is SchemaCompatibilityType.compatible
+    return reader_kind in _PROMOTIONS.get(writer_kind, ())

@@ -1,251 +1,233 @@
-"""Turns values into Avro's binary form: the same bytes as fastavro, and so as confluent-kafka's serializer."""
+"""Generates the functions that turn values into Avro's binary form: the same bytes as fastavro and confluent-kafka.
+
+The generated code writes a value of the usual class to ``out`` at once. It first gives any other value to ``values``,
+which converts or refuses it, or to ``unions``.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from enum import Enum, auto
-from io import BytesIO
+from collections.abc import Hashable
+from functools import partial
 from typing import Any
 
-from avro.io import BinaryEncoder
-
-from walrusmq.schemas.avro import logical
-from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Field, Type, TypeMismatch
-from walrusmq.schemas.json_text import shown
+from walrusmq.schemas.avro import binary, logical, values
+from walrusmq.schemas.avro.generating import FAULTS, Function, Functions, Variable, located
+from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Field, Type
+from walrusmq.schemas.avro.unions import Branches
+from walrusmq.schemas.avro.values import Form
 from walrusmq.schemas.limits import Budget
-from walrusmq.schemas.objects import Fields, as_text, is_object, symbol_of, taken_apart
+from walrusmq.schemas.objects import is_dataclass_instance
 
-BYTES_PER_STEP = 64
-"""Long values use up more of the budget, because defaults and unions can cause a value to be written many times."""
-NOT_FINITE = ("NaN", "Infinity", "-Infinity")
-"""JSON has no such numbers, so they are strings there."""
-SIGNIFICAND_BITS = {"float": 24, "double": 53}
-_PLAIN_TYPES = frozenset((str, int, float, bool, bytes, dict, list, Fields, type(None)))
+MAX_SINGLE = 3.4e38
+"""A 32-bit float can certainly hold a smaller number."""
 
-
-class Form(Enum):
-    """How values are given."""
-
-    PYTHON = auto()
-    JSON = auto()
-    """Bytes are strings of the code points 0 to 255, and logical types are readable text."""
-    DEFAULT = auto()
-    """A field's default in a schema. It is like JSON, except that logical types have their underlying values."""
-
-
-class _WrongType(TypeMismatch):
-    """The value isn't even of the right kind, so a union's error need not mention this branch."""
+_GLOBALS = {
+    **{f"pack_{kind}": layout.pack for kind, layout in binary.FLOATS.items()},
+    "ABSENT": values.ABSENT,
+    "is_dataclass_instance": is_dataclass_instance,
+    "write_length": binary.write_length,
+    "write_number": binary.write_number,
+}
 
 
 class Encoder:
-    """Encodes values into ``buffer``. A `Budget` limits the work."""
+    """Encodes the values of one form. For ``needs_names``, see `values.field_taker`."""
 
-    def __init__(self, form: Form, budget: Budget) -> None:
-        self.buffer = BytesIO()
-        self._binary = BinaryEncoder(self.buffer)
+    def __init__(self, form: Form, *, needs_names: bool = True) -> None:
+        defaults = self if form is Form.DEFAULT else Encoder(Form.DEFAULT)
+        self._functions = Functions(partial(_Writing, form=form, defaults=defaults, needs_names=needs_names))
+        self._by_shape: dict[Hashable, Type] = {}
+        self._writers: dict[Type, Any] = {}
+
+    def encode(self, type_: Type, value: Any, budget: Budget) -> bytes:
+        """Raises ``Mismatch`` or ``LimitExceeded``."""
+        out = bytearray()
+        try:
+            self.write(type_, value, out, 0, budget)
+        except FAULTS as error:
+            raise located(error) from None
+        return bytes(out)
+
+    def write(self, type_: Type, value: Any, out: bytearray, depth: int, budget: Budget) -> None:
+        """Like a generated function, for any type."""
+        if (write := self._writers.get(type_)) is None:
+            alike = self._by_shape.setdefault(_shape(type_), type_)
+            write = self._writers[type_] = self._functions.get(_Writing.whole, alike)
+        write(value, out, depth, budget)
+
+
+def _shape(type_: Type) -> Hashable:
+    """A key that is equal for types that are written alike, such as those of a thousand optional strings."""
+    return type_ if type_.full_name or type_.extras else (type_.kind, *map(_shape, type_.members))
+
+
+class _Writing(Function):
+    """Writes one function. Most methods write the lines for the variable ``value``, which they may change."""
+
+    PARAMETERS = "value, out, depth, budget"
+
+    def __init__(self, functions: Functions, form: Form, defaults: Encoder, *, needs_names: bool) -> None:
+        super().__init__(functions)
+        self.namespace.update(_GLOBALS)
         self._form = form
-        self._budget = budget
+        self._defaults = defaults
+        self._needs_names = needs_names
 
-    def write(self, type_: Type, value: Any, depth: int = 0) -> None:
-        """Encode a value as this type. Raises ``TypeMismatch`` or ``LimitExceeded``."""
-        self._budget.spend(depth=depth)
-        if type(value) not in _PLAIN_TYPES:
-            value = _adapted(type_, value)
-        if type_.extras and self._form is not Form.DEFAULT and (name := logical.logical_type(type_)):
-            is_text = self._form is Form.JSON or name == "date"
-            value = logical.to_stored(name, type_, logical.from_json(name, value) if is_text else value)
+    def whole(self, type_: Type) -> None:
+        """The body of a function that writes one value."""
+        self._value(type_, "value", is_whole=True)
 
-        match type_.kind:
-            case "union":
-                self._union(type_, value, depth)
-            case "record" if isinstance(value, Mapping):
-                self._record(type_, value, depth)
-            case "array" if isinstance(value, list | tuple):
-                self._collection(type_, value, depth)
-            case "map" if isinstance(value, Mapping):
-                self._collection(type_, value, depth)
-            case _:
-                self._simple(type_, value)
+    def part(self, fields: tuple[Field, ...], start: int) -> None:
+        """The body of a function that writes some fields of a wide record. It gets the values of all."""
+        self._fields(fields, f"value[{self.name(slice(start, start + len(fields)))}]")
 
-    def _simple(self, type_: Type, value: Any) -> None:
-        is_number = isinstance(value, int | float) and not isinstance(value, bool)
-        is_text = isinstance(value, str)
-        is_json_text = is_text and self._form is not Form.PYTHON
-
-        match type_.kind:
-            case "null" if value is None:
-                pass
-            case "boolean" if isinstance(value, bool):
-                self._binary.write_boolean(value)
-            case "int" | "long" if is_number and isinstance(value, int):
-                without_sign = ~value if value < 0 else value
-                if without_sign.bit_length() >= INTEGER_BITS[type_.kind]:
-                    raise TypeMismatch(f"{shown(value)} is out of range for {type_}")
-                self._binary.write_long(value)
-            case "float" | "double" if is_number or (is_json_text and value in NOT_FINITE):
-                write = self._binary.write_float if type_.kind == "float" else self._binary.write_double
-                try:
-                    write(float(value))
-                except OverflowError:
-                    raise TypeMismatch(f"{shown(value)} is out of range for {type_}") from None
-            case "string" if is_text:
-                self._bytes(type_, _encoded(value, "utf-8", "has half of a surrogate pair"))
-            case "bytes" | "fixed" if is_json_text:
-                self._bytes(type_, _encoded(value, "latin-1", r"stands for bytes, so it takes only \u0000 to \u00ff"))
-            case "bytes" | "fixed" if isinstance(value, bytes | bytearray | memoryview):
-                self._bytes(type_, bytes(value))
-            case "enum" if is_text:
-                self._budget.spend(len(type_.symbols) // BYTES_PER_STEP)
-                if value not in type_.symbols:
-                    more = ", ..." if type_.symbols[8:] else ""
-                    raise TypeMismatch(f"{shown(value)} is not one of {', '.join(type_.symbols[:8])}{more}")
-                self._binary.write_long(type_.symbols.index(value))
-            case _:
-                raise _WrongType(f"expected {self._wanted(type_)}, got {shown(value)}")
-
-    def _wanted(self, type_: Type) -> str:
-        """The type for an error message, with the Python class of a logical type."""
-        branches = type_.members if type_.kind == "union" else (type_,)
-        names = filter(None, map(logical.logical_type, branches)) if self._form is Form.PYTHON else ()
-        classes = " or ".join(dict.fromkeys(map(logical.python_class, names)))
-        wanted = f"one of {type_}" if type_.kind == "union" else str(type_)
-        return f"a {classes}, or {wanted}" if classes else wanted
-
-    def _bytes(self, type_: Type, data: bytes) -> None:
-        self._budget.spend(len(data) // BYTES_PER_STEP)
-        if type_.kind != "fixed":
-            self._binary.write_long(len(data))
-        elif len(data) != type_.size:
-            raise TypeMismatch(f"expected {type_.size} bytes, got {len(data)}")
-        self._binary.write(data)
-
-    def _record(self, record: Type, value: Mapping[Any, Any], depth: int) -> None:
-        if self._form is not Form.DEFAULT and not value.keys() <= record.fields.keys():
-            self._budget.spend(len(value))
-            unknown = next(key for key in value if key not in record.fields)
-            raise TypeMismatch(f"{record.name} has no such field", unknown)
-        for name, field in record.fields.items():
-            try:
-                if name in value:
-                    self.write(field.type, value[name], depth + 1)
-                else:
-                    self._absent(field, depth + 1)
-            except TypeMismatch as mismatch:
-                mismatch.keys.append(name)
-                raise
-
-    def _absent(self, field: Field, depth: int) -> None:
-        if field.default is not NO_DEFAULT:
-            form = self._form
-            self._form = Form.DEFAULT
-            try:
-                self.write(field.type, field.default, depth)
-            finally:
-                self._form = form
-            return
-        branches = field.type.members if field.type.kind == "union" else (field.type,)
-        if self._form is Form.DEFAULT or all(branch.kind != "null" for branch in branches):
-            raise TypeMismatch("it is missing, and has no default")
-        self.write(field.type, None, depth)
-
-    def _collection(self, type_: Type, value: Any, depth: int) -> None:
-        if value:
-            self._binary.write_long(len(value))
-        for key, item in value.items() if type_.kind == "map" else enumerate(value):
-            try:
-                if type_.kind == "map":
-                    self._simple(_KEY, key)
-                self.write(type_.members[0], item, depth + 1)
-            except TypeMismatch as mismatch:
-                mismatch.keys.append(key)
-                raise
-        self._binary.write_long(0)
-
-    def _union(self, union: Type, value: Any, depth: int) -> None:
-        start = self.buffer.tell()
-        misfits = []
-        self._budget.spend(len(union.members) // 8)
-
-        for index, content in self._candidates(union, value):
-            try:
-                self._binary.write_long(index)
-                self.write(union.members[index], content, depth)
-                return
-            except TypeMismatch as mismatch:
-                self.buffer.seek(start)
-                self.buffer.truncate()
-                if mismatch.keys or not isinstance(mismatch, _WrongType):
-                    misfits.append(mismatch)
-
-        if misfits:
-            raise max(misfits, key=lambda mismatch: len(mismatch.keys))
-        raise _WrongType(f"expected {self._wanted(union)}, got {shown(value)}")
-
-    def _candidates(self, union: Type, value: Any) -> list[tuple[int, Any]]:
-        """The union branches to try, in order.
-
-        A value can name its branch: ``(name, value)``, or ``{name: value}`` in JSON.
-        """
-        kinds = [branch.kind for branch in union.members]
-        if value is None:
-            return [(kinds.index("null"), None)] if "null" in kinds else []
-
-        if "float" in kinds and "double" in kinds[kinds.index("float") :]:  # A double is more precise.
-            first = kinds.index("float")
-            second = kinds.index("double")
-            order = [second if index == first else index for index in range(len(kinds)) if index != second]
+    def _value(self, type_: Type, value: str, *, is_whole: bool = False) -> None:
+        is_inlined = self.has_room_for(type_)
+        self.use_room()
+        if not is_inlined and not is_whole:
+            self._call(self.later(_Writing.whole, type_), value)
+        elif type_.kind == "union":
+            self._union(type_, value, is_inlined=is_inlined)
+        elif type_.kind == "record":
+            self._record(type_, value, is_inlined=is_inlined)
+        elif type_.members:
+            self._collection(type_, value)
         else:
-            order = [index for index, kind in enumerate(kinds) if kind != "null"]
+            self._scalar(type_, value)
 
-        if "map" in kinds and "record" in kinds:  # fastavro takes a record only if no map fits.
-            order.sort(key=lambda index: kinds[index] == "record")
-        if type(value) is int:
-            order.sort(key=lambda index: _would_round(kinds[index], value))
-        elif isinstance(value, Fields):  # Two records may have the same fields.
-            named = [index for index in order if union.members[index].name == value.name]
-            order = named or sorted(order, key=lambda index: kinds[index] != "record")
-        elif type(value) not in _PLAIN_TYPES and not isinstance(value, str):  # Its text is the last resort.
-            order.sort(key=lambda index: kinds[index] == "string" and not logical.logical_type(union.members[index]))
+    def _call(self, function: str, value: str) -> None:
+        self.line(f"{function}({value}, out, {self.depth}, budget)")
 
-        bare = [(index, value) for index in order]
-        if self._form is Form.PYTHON and isinstance(value, tuple) and len(value) == 2:
-            return _named(union, *value) or bare
-        if self._form is Form.JSON and isinstance(value, dict) and len(value) == 1:
-            return bare + _named(union, *next(iter(value.items())))
-        return bare
+    def _check(self, type_: Type, value: str, condition: str) -> None:
+        self.line(f"if {condition}: {value} = {self.name(values.checker(type_, self._form))}({value})")
 
+    def _union(self, union: Type, value: str, *, is_inlined: bool) -> None:
+        """A value of a class that only one branch can take needs no trial."""
+        branches = Branches(union, self._form, self.functions.table([(_Writing.whole, each) for each in union.members]))
+        keyword = "if"
+        for index, branch in enumerate(union.members if is_inlined else ()):
+            usual = values.usual_class(branch, self._form)
+            if branches.order(usual) == [index]:
+                with self.block(f"{keyword} {self._is_usual(branch, usual, value)}:"), self.paying():
+                    self.line(f"out.append({2 * index})")
+                    if branch.kind != "null":
+                        self._value(branch, value)
+                keyword = "elif"
 
-_KEY = Type("string")
+        with self.block("if True:" if keyword == "if" else "else:"):
+            self._call(self.name(branches.write), value)
 
+    def _is_usual(self, branch: Type, usual: type, value: str) -> str:
+        if branch.kind == "null":
+            return f"{value} is None"
+        condition = f"type({value}) is {self.name(usual)}"
+        if usual is dict and self._form is Form.JSON:  # With one key, it may name its branch.
+            return f"{condition} and len({value}) != 1"
+        if branch.kind == "record" and self._form is Form.OBJECT:
+            return f"{condition} or is_dataclass_instance({value})"
+        return condition
 
-def _adapted(type_: Type, value: Any) -> Any:
-    """Convert an object, an enum's member, or a value such as a UUID that is to be a plain string."""
-    if is_object(value):
-        return taken_apart(value)
-    if type_.kind == "union":
-        return value
-    if isinstance(value, Enum):
-        return symbol_of(value, type_.symbols) if type_.kind == "enum" else value.value
-    return as_text(value) if type_.kind == "string" and not logical.logical_type(type_) else value
+    def _record(self, record: Type, value: str, *, is_inlined: bool) -> None:
+        take = self.name(values.field_taker(record, self._form, needs_names=self._needs_names))
+        fields = tuple(record.fields.values())
+        if is_inlined:
+            self._fields(fields, f"{take}({value})")
+            return
 
+        size = self.fields_per_part
+        parts = [(_Writing.part, fields[start : start + size], start) for start in range(0, len(fields), size)]
+        self.line(f"{value} = {take}({value})")
+        with self.block(f"for part in {self.name(self.functions.table(parts))}:"):
+            self._call("part", value)
 
-def _would_round(kind: str, number: int) -> bool:
-    """Whether ``kind`` is a floating-point type that can't hold this integer exactly."""
-    if kind not in SIGNIFICAND_BITS:
-        return False
+    def _fields(self, fields: tuple[Field, ...], source: str) -> None:
+        variables = [self.fresh("field") for _ in fields]
+        self.line(f"[{', '.join(variables)}] = {source}")
+        for field, value in zip(fields, variables, strict=True):
+            with self.inside(field.name):
+                if field.default is NO_DEFAULT:
+                    self._value(field.type, value)
+                    continue
 
-    significant_digits = f"{abs(number):b}".rstrip("0")
-    return len(significant_digits) > SIGNIFICAND_BITS[kind]
+                with self.block(f"if {value} is ABSENT:"):
+                    self._call(self.name(partial(self._defaults.write, field.type)), self.name(field.default))
+                with self.block("else:"), self.paying():
+                    self._value(field.type, value)
 
+    def _collection(self, type_: Type, value: str) -> None:
+        is_map = type_.kind == "map"
+        self._check(type_, value, f"type({value}) is not {'dict' if is_map else 'list'}")
+        key = self.fresh("key")
+        item = self.fresh("item")
+        with self.block(f"if count := len({value}):"):
+            self._number("count")
+            loop = f"for {key}, {item} in {f'{value}.items()' if is_map else f'enumerate({value})'}:"
+            with self.paying(times="count"), self.block(loop), self.inside(Variable(key)):
+                if is_map:
+                    check = self.name(partial(values.checked_key, self._form))
+                    self.line(f"if type({key}) is not str: {key} = {check}({key})")
+                    self._bytes(f"{key}.encode()")
+                self._value(type_.members[0], item)
+        self.line("out.append(0)")
 
-def _named(union: Type, name: Any, content: Any) -> list[tuple[int, Any]]:
-    found = [index for index, branch in enumerate(union.members) if name == branch.label]
-    found = found or [index for index, branch in enumerate(union.members) if name and name == branch.name]
-    return [(index, content) for index in found]
+    def _scalar(self, type_: Type, value: str) -> None:
+        name = values.logical_name(type_, self._form)
+        if name is None:
+            self._check(type_, value, self._is_unusual(type_, value))
+        elif self._form is Form.JSON:
+            self._check(type_, value, "True")
+        else:
+            with self.block(f"if type({value}) is {self.name(logical.python_class(name))}:"):
+                self.line(f"{value} = {self.name(logical.storing(name, type_))}({value})")
+            with self.block("else:"):
+                self._check(type_, value, self._is_unusual(type_, value))
 
+        match type_.kind:
+            case "boolean":
+                self.line(f"out.append({value})")
+            case "int" | "long":
+                self._number(value)
+            case "float" | "double":
+                self.line(f"out += pack_{type_.kind}({value})")
+            case "string":
+                self._bytes(f"{value}.encode()")
+            case "bytes":
+                self._bytes(value)
+            case "fixed":
+                if steps := type_.size // binary.BYTES_PER_STEP:
+                    self.line(f"budget.spend({self.name(steps)})")
+                self.line(f"out += {value}")
+            case "enum":
+                self.line(f"{value} = {self.name(type_.numbers)}[{value}]")
+                self._number(value)
 
-def _encoded(text: str, encoding: str, complaint: str) -> bytes:
-    try:
-        return text.encode(encoding)
-    except UnicodeEncodeError:
-        raise TypeMismatch(f"{shown(text)} {complaint}") from None
+    def _is_unusual(self, type_: Type, value: str) -> str:
+        """A condition that is true unless the value can certainly be stored as it is."""
+        match type_.kind:
+            case "null":
+                return f"{value} is not None"
+            case "boolean":
+                return f"type({value}) is not bool"
+            case "int" | "long":
+                limit = 2 ** (INTEGER_BITS[type_.kind] - 1)
+                return f"type({value}) is not int or not {-limit} <= {value} < {limit}"
+            case "float":
+                return f"type({value}) is not float or not {-MAX_SINGLE} < {value} < {MAX_SINGLE}"
+            case "double":
+                return f"type({value}) is not float"
+            case "bytes":
+                return f"type({value}) is not bytes"
+            case "fixed":
+                return f"type({value}) is not bytes or len({value}) != {self.name(type_.size)}"
+            case "enum":
+                return f"type({value}) is not str or {value} not in {self.name(type_.numbers)}"
+        return f"type({value}) is not str"
+
+    def _number(self, value: str) -> None:
+        self.line(f"if 0 <= {value} < 64: out.append({value} + {value})")
+        self.line(f"else: write_number(out, {value})")
+
+    def _bytes(self, content: str) -> None:
+        self.line(f"if (size := len(content := {content})) < 64: out.append(size + size)")
+        self.line("else: write_length(out, size, budget)")
+        self.line("out += content")

@@ -5,19 +5,27 @@ As the specification says, a logical type that is unknown or malformed counts as
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from functools import partial
+from operator import attrgetter
 from typing import Any
 from uuid import UUID
 
-from walrusmq.schemas.avro.model import Type, TypeMismatch
+from walrusmq.schemas.avro.model import Type
 from walrusmq.schemas.json_text import Fraction, shown
+from walrusmq.schemas.mismatch import Mismatch
 
 MAX_PRECISION = 1000
 """The most digits that a decimal may have, because converting it takes quadratic time."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LOCAL_EPOCH = _EPOCH.replace(tzinfo=None)
+_EPOCH_DAY = _EPOCH.toordinal()
+_EXACT = Context(prec=MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0, traps=[])
+"""It never rounds, whatever the program has done to the default context."""
+_CLASSES: dict[str, type] = {"decimal": Decimal, "uuid": UUID, "date": date, "time": time}
 _UNITS = {"millis": timedelta(milliseconds=1), "micros": timedelta(microseconds=1)}
 _UNDERLYING = {
     "decimal": ("bytes", "fixed"),
@@ -69,9 +77,9 @@ def family_of(name: str) -> str:
     return name.rpartition("-")[0] or name
 
 
-def python_class(name: str) -> str:
-    """The name of the class that the values of a logical type have."""
-    return {"decimal": "Decimal", "uuid": "UUID", "date": "date", "time": "time"}.get(family_of(name), "datetime")
+def python_class(name: str) -> type:
+    """The class that the values of a logical type have."""
+    return _CLASSES.get(family_of(name), datetime)
 
 
 def from_json(name: str, value: Any) -> Any:
@@ -86,73 +94,101 @@ def from_json(name: str, value: Any) -> Any:
     try:
         parsed = parse(value)  # type: ignore[operator]
     except (ValueError, ArithmeticError):
-        raise TypeMismatch(f"{shown(value)} is no {name}, such as {example!r}") from None
+        raise Mismatch(f"{shown(value)} is no {name}, such as {example!r}") from None
     if family_of(name) == "timestamp" and parsed.tzinfo is None:
-        raise TypeMismatch(f"{shown(value)} needs a time zone, as in {example!r}")
+        raise Mismatch(f"{shown(value)} needs a time zone, as in {example!r}")
     return parsed
 
 
-def to_stored(name: str, type_: Type, value: Any) -> Any:
-    """The underlying value for an object. Any other value stays as it is."""
-    family = family_of(name)
+def storing(name: str, type_: Type) -> Callable[[Any], Any]:
+    """The function that gives the underlying value for an instance of `python_class`. It raises ``Mismatch``."""
     unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
+    match family_of(name):
+        case "decimal":
+            return partial(_decimal_bytes, type_)
+        case "uuid":
+            return attrgetter("bytes") if type_.kind == "fixed" else str
+        case "date":
+            return lambda day: day.toordinal() - _EPOCH_DAY
+        case "time":
+            return lambda moment: (datetime.combine(_EPOCH, moment, UTC) - _EPOCH) // unit
+        case "local-timestamp":
+            return lambda moment: (moment.replace(tzinfo=UTC) - _EPOCH) // unit
+    return partial(_since_epoch, unit)
 
-    if family == "decimal" and isinstance(value, Decimal):
-        return _decimal_bytes(type_, value)
-    if family == "uuid" and isinstance(value, UUID):
-        return value.bytes if type_.kind == "fixed" else str(value)
-    if family == "date" and isinstance(value, date):
-        return value.toordinal() - _EPOCH.toordinal()
-    if family == "time" and isinstance(value, time):
-        return (datetime.combine(_EPOCH, value, UTC) - _EPOCH) // unit
-    if family == "local-timestamp" and isinstance(value, datetime):
-        return (value.replace(tzinfo=UTC) - _EPOCH) // unit
-    if family == "timestamp" and isinstance(value, datetime):
-        try:
-            return ((value if value.tzinfo else value.astimezone()) - _EPOCH) // unit
-        except (ValueError, OverflowError, OSError):
-            raise TypeMismatch(f"{value} needs a time zone") from None
-    return value
+
+def _since_epoch(unit: timedelta, moment: datetime) -> int:
+    try:
+        return ((moment if moment.tzinfo else moment.astimezone()) - _EPOCH) // unit
+    except (ValueError, OverflowError, OSError):
+        raise Mismatch(f"{moment} needs a time zone") from None
 
 
 def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
     precision = type_.extras["precision"]
     scale = type_.extras.get("scale", 0)
     if not value.is_finite() or (value and value.adjusted() >= precision - scale):
-        raise TypeMismatch(f"{shown(str(value))} doesn't fit into {precision - scale} digits before the point")
+        raise Mismatch(f"{shown(str(value))} doesn't fit into {precision - scale} digits before the point")
 
-    sign, digits, exponent = value.as_tuple()
-    shifted = Decimal((sign, digits, int(exponent) + scale)) if value else Decimal(0)
-    if shifted != shifted.to_integral_value():
-        raise TypeMismatch(f"{shown(str(value))} has more than {scale} digits after the point")
-
+    shifted = value.scaleb(scale, _EXACT)
     unscaled = int(shifted)
+    if shifted != unscaled:
+        raise Mismatch(f"{shown(str(value))} has more than {scale} digits after the point")
+
     size = type_.size if type_.kind == "fixed" else unscaled.bit_length() // 8 + 1
     without_sign = ~unscaled if unscaled < 0 else unscaled
     if size > MAX_PRECISION or without_sign.bit_length() >= size * 8:
-        raise TypeMismatch(f"{shown(str(value))} doesn't fit a decimal of {size} bytes")
+        raise Mismatch(f"{shown(str(value))} doesn't fit a decimal of {size} bytes")
     return unscaled.to_bytes(size, signed=True)
 
 
-def from_stored(name: str, type_: Type, stored: Any) -> Any:
-    """Convert a stored value to a Python object. A value that Python can't represent, like the year 10000, is kept."""
-    family = family_of(name)
+def loading(name: str, type_: Type) -> Callable[[Any], Any]:
+    """The function that converts a stored value. It keeps one that Python can't represent, like the year 10000."""
     unit = _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
-    if family == "decimal":
-        if len(stored) > MAX_PRECISION:
-            raise TypeMismatch(f"a decimal of {len(stored):,} bytes is too long")
-        return Decimal(f"{int.from_bytes(stored, signed=True)}E-{type_.extras.get('scale', 0)}")
+    match family_of(name):
+        case "decimal":
+            return partial(_decimal, -type_.extras.get("scale", 0))
+        case "uuid":
+            return _uuid
+        case "date":
+            return _date
+        case "time":
+            return partial(_time, unit)
+        case "local-timestamp":
+            return partial(_moment, _LOCAL_EPOCH, unit)
+    return partial(_moment, _EPOCH, unit)
 
+
+def _decimal(exponent: int, stored: bytes) -> Decimal:
+    if len(stored) > MAX_PRECISION:
+        raise Mismatch(f"a decimal of {len(stored):,} bytes is too long")
+    return _EXACT.scaleb(int.from_bytes(stored, signed=True), exponent)
+
+
+def _uuid(stored: str | bytes) -> UUID | str | bytes:
     try:
-        if family == "uuid":
-            return UUID(bytes=stored) if type_.kind == "fixed" else UUID(stored)
-        moment = (_EPOCH if family == "timestamp" else _LOCAL_EPOCH) + stored * unit
+        return UUID(stored) if isinstance(stored, str) else UUID(bytes=stored)
+    except ValueError:
+        return stored
+
+
+def _date(stored: int) -> date | int:
+    try:
+        return date.fromordinal(_EPOCH_DAY + stored)
     except (ValueError, OverflowError):
         return stored
 
-    if family == "time":
-        return moment.time() if moment.date() == _EPOCH.date() else stored
-    return moment.date() if family == "date" else moment
+
+def _time(unit: timedelta, stored: int) -> time | int:
+    moment = _moment(_LOCAL_EPOCH, unit, stored)
+    return moment.time() if isinstance(moment, datetime) and moment.toordinal() == _EPOCH_DAY else stored
+
+
+def _moment(epoch: datetime, unit: timedelta, stored: int) -> datetime | int:
+    try:
+        return epoch + unit * stored
+    except OverflowError:
+        return stored
 
 
 def to_json(name: str, value: Any) -> Any:

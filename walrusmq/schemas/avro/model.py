@@ -5,9 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from walrusmq._pickling import PicklableError
-from walrusmq.schemas.json_text import step_to
-
 PRIMITIVES = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 INTEGER_BITS = {"int": 32, "long": 64}
 NO_DEFAULT: Any = object()
@@ -29,6 +26,8 @@ class Type:
     """A record that was declared as ``error``."""
     fields: dict[str, Field] = field(default_factory=dict)
     symbols: tuple[str, ...] = ()
+    numbers: dict[str, int] = field(default_factory=dict)
+    """Each symbol's place in ``symbols``."""
     default_symbol: str | None = None
     size: int = 0
     members: tuple[Type, ...] = ()
@@ -46,6 +45,15 @@ class Type:
     def label(self) -> str:
         """The name that identifies this type among a union's branches."""
         return self.full_name or self.kind
+
+    @property
+    def branches(self) -> tuple[Type, ...]:
+        """A union's members, or else this type alone."""
+        return self.members if self.kind == "union" else (self,)
+
+    @property
+    def is_nullable(self) -> bool:
+        return any(branch.kind == "null" for branch in self.branches)
 
     def __str__(self) -> str:
         if self.kind == "union":
@@ -66,15 +74,3 @@ class Field:
     order: str
     aliases: tuple[str, ...]
     extras: dict[str, Any]
-
-
-class TypeMismatch(PicklableError):
-    """A value or its bytes don't fit a type. The path is built as the error propagates, so valid data pays nothing."""
-
-    def __init__(self, reason: str, *keys: Any) -> None:
-        super().__init__(reason)
-        self.keys = list(keys)
-        """The path to the value, innermost key first."""
-
-    def message(self, root: str) -> str:
-        return f"{root}{''.join(map(step_to, reversed(self.keys)))}: {self}."

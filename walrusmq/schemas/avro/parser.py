@@ -8,10 +8,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from walrusmq.schemas import json_text
-from walrusmq.schemas.avro.encoder import Encoder, Form
-from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type, TypeMismatch
+from walrusmq.schemas.avro.encoder import Encoder
+from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type
+from walrusmq.schemas.avro.values import Form
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget, LimitExceeded
+from walrusmq.schemas.mismatch import Mismatch
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_CHARACTERS = 1000
@@ -50,11 +52,11 @@ class Parser:
         return root
 
     def _check_defaults(self, budget: Budget) -> None:
-        encoder = Encoder(Form.DEFAULT, budget)
+        encoder = Encoder(Form.DEFAULT)
         for where, field in self._with_defaults:
             try:
-                encoder.write(field.type, field.default)
-            except TypeMismatch as mismatch:
+                encoder.encode(field.type, field.default, budget)
+            except Mismatch as mismatch:
                 raise InvalidSchema(f"{where} has a bad {mismatch.message('default')}") from None
             except LimitExceeded as error:
                 raise InvalidSchema(f"{where} has a bad default: {error}.") from None
@@ -150,6 +152,7 @@ class Parser:
                 raise InvalidSchema(f"{enum.name} has the symbol {shown(symbol)}, which is no string.")
             self._check_name(symbol, enum.name, [symbol])
         _refuse_repeats(enum.symbols, f"{enum.name} has the symbol")
+        enum.numbers = {symbol: number for number, symbol in enumerate(enum.symbols)}
         enum.default_symbol = enum.extras.pop("default", None)
         if enum.default_symbol is not None and enum.default_symbol not in enum.symbols:
             raise InvalidSchema(f"{enum.name} has the default {shown(enum.default_symbol)}, which is not a symbol.")

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from copy import copy
-from functools import partial
+from functools import cached_property
 from typing import Any, Self
 
 from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.compatibility import Comparison
 from walrusmq.schemas.avro.decoder import Decoder
-from walrusmq.schemas.avro.encoder import Encoder, Form
+from walrusmq.schemas.avro.encoder import Encoder
 from walrusmq.schemas.avro.logical import logical_type
 from walrusmq.schemas.avro.logical_changes import find_changes
-from walrusmq.schemas.avro.model import Type, TypeMismatch
+from walrusmq.schemas.avro.model import Type
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
-from walrusmq.schemas.avro.resolver import Resolver
+from walrusmq.schemas.avro.unions import needs_names
+from walrusmq.schemas.avro.values import Form
+from walrusmq.schemas.building import Builder
+from walrusmq.schemas.conversions import PLAIN, ClassMismatch, Conversion
 from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
+from walrusmq.schemas.mismatch import Mismatch
+from walrusmq.schemas.objects import is_object
 from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, Problem, Schema
 
 _KINDS = {
@@ -45,7 +50,9 @@ class AvroSchema(Schema):
         self._root = parser.parse(text)
         self._named: dict[str, Type] = parser.named
         self._path = self._root.name or "value"
-        self._decoder: Callable[..., Decoder] = Decoder
+        self._reader = self._root
+        self._decoders: dict[tuple[Conversion, bool], Decoder] = {}
+        """One for plain values, one for JSON, and one for the class of the deserializer that has parsed this schema."""
         # Printing moves each definition to its first use, which can exceed the limits on size and depth.
         if parser.has_forward_references:
             json_text.read_schema(self.canonical())
@@ -83,38 +90,64 @@ class AvroSchema(Schema):
         return first_problems(find_changes(old._root, self._root, self._path), self._path)
 
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
-        encoder = Encoder(Form.JSON if as_json else Form.PYTHON, Budget())
+        encoder = self._json_encoder if as_json else self._object_encoder if is_object(value) else self._encoder
         try:
-            encoder.write(self._root, value)
-        except TypeMismatch as mismatch:
-            raise DoesNotFit(mismatch.message(self._path)) from None
-        except LimitExceeded as error:
-            raise DoesNotFit(f"{self._path}: {error}.") from None
-        return encoder.buffer.getvalue()
+            return encoder.encode(self._root, value, Budget())
+        except (Mismatch, LimitExceeded) as error:
+            raise _refusal(error, self._path) from None
+
+    @cached_property
+    def _encoder(self) -> Encoder:
+        return Encoder(Form.PYTHON)
+
+    @cached_property
+    def _json_encoder(self) -> Encoder:
+        return Encoder(Form.JSON)
+
+    @cached_property
+    def _object_encoder(self) -> Encoder:
+        types = [self._root, *(field.type for named in self._named.values() for field in named.fields.values())]
+        for type_ in types:
+            types += type_.members
+        return Encoder(Form.OBJECT, needs_names=any(map(needs_names, types)))
 
     def read_as(self, reader: Self) -> Self:
         """This schema, but decoding into the reader's fields and types, with its defaults and aliases."""
         resolving = copy(self)
-        resolving._decoder = partial(Resolver, reader._root)
+        resolving._reader = reader._root
+        resolving._decoders = {}
         return resolving
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
-        return self._read(self._decoder(data, as_json=as_json))
-
-    def decode_for_class(self, data: bytes, name: str) -> Any:
-        return self._read(self._decoder(data, keeps_names=True))
-
-    def _read(self, decoder: Decoder) -> Any:
         try:
-            return decoder.read_all(self._root)
-        except TypeMismatch as mismatch:
-            raise DoesNotFit(mismatch.message(self._path)) from None
-        except LimitExceeded as error:
-            raise DoesNotFit(f"{self._path}: {error}.") from None
+            return self._decoder(PLAIN, as_json).decode(data)
+        except (Mismatch, LimitExceeded) as error:
+            raise _refusal(error, self._path) from None
+
+    def holds_only_dicts(self) -> bool:
+        return self._reader.kind == "record"
+
+    def build(self, data: bytes, builder: Builder) -> Any:
+        try:
+            return self._decoder(builder.conversion, False).decode(data)
+        except ClassMismatch as mismatch:
+            raise _refusal(mismatch, builder.kind.__name__) from mismatch.__cause__
+        except (Mismatch, LimitExceeded) as error:
+            raise _refusal(error, self._path) from None
+
+    def _decoder(self, conversion: Conversion, as_json: bool) -> Decoder:
+        if (decoder := self._decoders.get((conversion, as_json))) is None:
+            decoder = Decoder(self._root, self._reader, conversion, as_json=as_json)
+            self._decoders[conversion, as_json] = decoder
+        return decoder
+
+
+def _refusal(error: Mismatch | LimitExceeded, root: str) -> DoesNotFit:
+    return DoesNotFit(error.message(root) if isinstance(error, Mismatch) else f"{root}: {error}.")
 
 
 def _form_of(type_: Type) -> FieldForm:
-    branches = type_.members if type_.kind == "union" else (type_,)
+    branches = type_.branches
     names = [logical_type(branch) or branch.kind for branch in branches]
 
     kinds = FieldKind(0)

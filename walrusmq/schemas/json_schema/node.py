@@ -18,10 +18,10 @@ class Node(dict[str, Any]):
     - ``unresolved`` has a ``$ref`` that leads nowhere, which only a stored schema may have.
     """
 
-    __slots__ = ("format",)
-
-    format: str
-    """Set only if the subschema has this keyword. It constrains nothing, so it is no key."""
+    format = ""
+    """This keyword constrains nothing, so it is no key."""
+    checks: dict[type, list[Any]] | None = None
+    """What ``validation`` has compiled the keywords into. The node must not change after that."""
 
     def __repr__(self) -> str:
         return "the schema"  # Error messages include this text, and shared nodes could make a real repr huge.

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Mapping
+from contextlib import suppress
 from hashlib import sha256
 from typing import Any, Self
 
@@ -88,12 +88,7 @@ class JsonSchema(Schema):
         if self._flaw:
             raise DoesNotFit(f"{self._path} can't be validated. {self._flaw}")
         try:
-            value = self._with_objects_as_json(value)
-            _check_is_json(value, self._path, 0)
-            if as_json:
-                data = json_text.write_exactly(value, ",", ":").encode()
-            else:
-                data = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+            data = self._written(value, as_json).encode()
         except DoesNotFit:
             raise
         except (ValueError, LimitExceeded) as error:
@@ -101,17 +96,26 @@ class JsonSchema(Schema):
         self.decode(data)  # Validate what a reader will get: tuples become lists, and numeric keys become strings.
         return data
 
-    def _with_objects_as_json(self, value: Any) -> Any:
-        if not _has_object(value, 0):
-            return value
-        value = taken_apart(value, for_json=True)
-        drop_refused_nulls(value, [self._root], Validation(MAX_STEPS))
-        return value
+    def _written(self, value: Any, as_json: bool) -> str:
+        """Most values are plain JSON, so objects and flaws are looked for only if the encoder refuses something."""
+        write = json_text.write_exactly if as_json else json_text.write
+        if not is_object(value):
+            with suppress(TypeError, ValueError, RecursionError):
+                return write(value, ",", ":")
+
+        if _has_object(value, 0):
+            value = taken_apart(value, for_json=True)
+            drop_refused_nulls(value, [self._root], Validation(MAX_STEPS))
+        try:
+            return write(value, ",", ":")
+        except (TypeError, ValueError):
+            _check_is_json(value, self._path, 0)
+            raise
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
         try:
             read = json_text.read_exactly if as_json else json_text.read
-            value = read(data.decode("utf-8-sig"))
+            value = read(data.decode().removeprefix("\ufeff"))
         except ValueError as error:
             raise DoesNotFit(f"{self._path} is not valid JSON: {error}.") from None
         try:
@@ -137,7 +141,7 @@ def _dates_of(parts: list[Node]) -> FieldKind:
     """The kinds of dates that a string's formats name. None of them if it may be other text too."""
     kinds = FieldKind(0)
     for part in parts:
-        if kind := _FORMATS.get(getattr(part, "format", "")):
+        if kind := _FORMATS.get(part.format):
             kinds |= kind
         elif "string" in part.get("type", ()):
             return FieldKind(0)

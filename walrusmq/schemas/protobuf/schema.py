@@ -8,14 +8,17 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import lru_cache
 from itertools import islice
 from typing import Any, Self
 
 from google.protobuf import descriptor_pb2, json_format, message_factory
 from google.protobuf.message import DecodeError, EncodeError, Message
 
+from walrusmq.schemas.building import Builder
 from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
-from walrusmq.schemas.objects import is_object
+from walrusmq.schemas.objects import MAX_CACHED_CLASSES, is_object
 from walrusmq.schemas.protobuf import compatibility
 from walrusmq.schemas.protobuf.linker import Names, add_built_in, link, loadable, loadable_name
 from walrusmq.schemas.protobuf.parser import Parser
@@ -26,6 +29,8 @@ from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, FieldForm, Fie
 
 _OWN_NAME = "default"
 _META_FILE = "confluent/meta.proto"
+_FIRST = (0,)
+"""The position of a file's first message. A record names it with one zero."""
 
 
 class ProtobufSchema(Schema):
@@ -49,6 +54,10 @@ class ProtobufSchema(Schema):
         self._names = Names(file, self._imports)
         self._pool = link(file, self._imports, self._names, parser.custom_options)
         self.positions = Positions(file, parser.implied_entries)
+        self._writings: dict[str | None, tuple[bytes, Any]] = {}
+        self._found: dict[tuple[int, ...], list[Any]] = {}
+        """Finding a message takes longer than encoding it. These keep what was found, by name and by position."""
+        self._top_level_names = {message.name for message in file.message_type}
         self._lacks_meta_import = ".confluent.Meta" not in self._names.kinds and any(
             option.path[0].lstrip("(.").startswith("confluent.") for option in parser.custom_options
         )
@@ -80,7 +89,7 @@ class ProtobufSchema(Schema):
         return Printer(self._file, self._pool, self._names, self.positions.foldable_entries(), normalize).text()
 
     def field_forms(self, message: str | None = None) -> dict[str, FieldForm]:
-        kind, *_ = self._classes([0] if message is None else self.positions.indexes_of(message))
+        kind, *_ = self._classes(self._position(message))
 
         forms = {}
         for field in kind.DESCRIPTOR.fields:
@@ -111,6 +120,12 @@ class ProtobufSchema(Schema):
         text = self.with_maps()
         return self.serialized() if text == self.canonical() else text
 
+    def settle(self, count_map_entries: bool) -> None:
+        """See `Positions.settle`."""
+        self.positions.settle(count_map_entries)
+        self._writings.clear()
+        self._found.clear()
+
     def has_agreed_position(self, message: str) -> bool:
         """Whether all clients give this message the same position. Raises ``DoesNotFit`` if it doesn't exist."""
         return len(set(self.positions.readings(self.positions.indexes_of(message)))) == 1
@@ -132,8 +147,17 @@ class ProtobufSchema(Schema):
         elif not isinstance(value, dict):
             raise DoesNotFit(f"expected a message, a dict, a dataclass or a pydantic model, got {type(value).__name__}")
 
-        indexes = [0] if message is None else self.positions.indexes_of(message)
-        kind, *others = self._classes(indexes)
+        prefix, kind = self._writings.get(message) or self._writing(message)
+        try:
+            body: bytes = (value if isinstance(value, Message) else self._filled(kind, value)).SerializeToString()
+        except (json_format.Error, EncodeError, TypeError) as error:
+            raise DoesNotFit(str(error)) from None
+        return prefix + body
+
+    def _writing(self, message: str | None) -> tuple[bytes, Any]:
+        """The bytes that name a message in a record, and its class."""
+        position = self._position(message)
+        kind, *others = self._classes(position)
         if others:
             raise DoesNotFit(
                 f"Java would read a {message} as a {others[0].DESCRIPTOR.full_name}, because the schema declares it "
@@ -141,23 +165,27 @@ class ProtobufSchema(Schema):
                 "or pass count_map_entries=True if no Java client reads it"
             )
 
-        try:
-            if not isinstance(value, Message):
-                value = with_objects_as_json(kind.DESCRIPTOR, value, kind.DESCRIPTOR.name)
-                value = json_format.ParseDict(value, kind(), descriptor_pool=self._pool)
-            body: bytes = value.SerializeToString()
-        except (json_format.Error, EncodeError, TypeError) as error:
-            raise DoesNotFit(str(error)) from None
+        prefix = b"".join(map(_zigzag, position if position == _FIRST else (len(position), *position)))
+        return self._writings.setdefault(message, (prefix, kind))
 
-        prefix = [0] if indexes == [0] else [len(indexes), *indexes]
-        return b"".join(map(_zigzag, prefix)) + body
+    def _filled(self, kind: Any, value: Any) -> Any:
+        """Few dicts hold objects, so those are looked for only if the library refuses something."""
+        if isinstance(value, dict):
+            with suppress(json_format.Error, TypeError):
+                return json_format.ParseDict(value, kind(), descriptor_pool=self._pool)
 
-    def decode(self, data: bytes, *, as_json: bool = False, into: type[Message] | None = None) -> Any:
+        value = with_objects_as_json(kind.DESCRIPTOR, value, kind.DESCRIPTOR.name)
+        return json_format.ParseDict(value, kind(), descriptor_pool=self._pool)
+
+    def decode(self, data: bytes, *, as_json: bool = False, into: Any = None) -> Any:
         """Decode a record into an instance of the class ``into``.
 
         Without ``into``, the result is a dict in Protobuf's JSON mapping, with the schema's field names.
         """
         kinds, at = self._possible_classes(data)
+        if into is not None and _is_same_message(into, kinds[0]):  # A generated class counts the entries.
+            return self._read(kinds[0], data[at:], into)
+
         names = [kind.DESCRIPTOR.full_name for kind in kinds]
         if into is not None and into.DESCRIPTOR.full_name not in names:
             raise DoesNotFit(f"the record holds a {' or a '.join(names)}, not a {into.DESCRIPTOR.full_name}")
@@ -165,14 +193,19 @@ class ProtobufSchema(Schema):
             value = self._read(kinds[0], data[at:], None)
             if len(kinds) == 1 or self._read(kinds[1], data[at:], None) == value:
                 return value
-        elif into.DESCRIPTOR.full_name == names[0]:  # A generated class counts the entries.
-            return self._read(kinds[0], data[at:], into)
         raise AmbiguousMessage(
             f"the record holds a {names[0]}, or a {names[1]} if Java wrote it, because the schema declares them "
             "after a map. A SchemaDeserializer reads the first with count_map_entries=True, and the second with False"
         )
 
+    def holds_only_dicts(self) -> bool:
+        return self._file.package != "google.protobuf"  # A Timestamp, for example, is text.
+
+    def build(self, data: bytes, builder: Builder) -> Any:
+        return builder.build(self.decode_for_class(data, builder.kind.__name__))
+
     def decode_for_class(self, data: bytes, name: str) -> Any:
+        """Decode a value for the class with this name. Messages keep their names, as `Fields`."""
         (kind, *others), at = self._possible_classes(data)
         if others:
             self.decode(data)  # It raises unless both messages read the same.
@@ -186,16 +219,19 @@ class ProtobufSchema(Schema):
 
     def _top_level(self, name: str) -> str | None:
         """The name, if a top-level message has it."""
-        return name if any(message.name == name for message in self._file.message_type) else None
+        return name if name in self._top_level_names else None
 
     def _possible_classes(self, data: bytes) -> tuple[list[Any], int]:
         """The one or two messages that a record may hold, and where its body begins."""
+        if data and not data[0]:
+            return self._classes(_FIRST), 1
+
         count, at = _read_zigzag(data, 0)
         indexes = []
         for _ in range(min(count, 100)):  # messages never nest this deeply, so a longer path fails below
             index, at = _read_zigzag(data, at)
             indexes.append(index)
-        kinds = self._classes(indexes or [0])
+        kinds = self._classes(tuple(indexes) or _FIRST)
         if len(kinds) > 1:
             kinds = [kind for kind in kinds if _has_all_fields(kind, data[at:])] or kinds
         return kinds, at
@@ -213,12 +249,25 @@ class ProtobufSchema(Schema):
         except (DecodeError, json_format.Error, TypeError, ValueError) as error:
             raise DoesNotFit(f"not a {kind.DESCRIPTOR.full_name}: {error}") from None
 
-    def _classes(self, indexes: list[int]) -> list[Any]:
+    def _position(self, message: str | None) -> tuple[int, ...]:
+        return _FIRST if message is None else tuple(self.positions.indexes_of(message))
+
+    def _classes(self, position: tuple[int, ...]) -> list[Any]:
         """The classes of the one or two messages that clients mean by a position."""
+        if found := self._found.get(position):
+            return found
+
+        indexes = list(position)
         names = [loadable_name(name[1:]) for name in dict.fromkeys(self.positions.readings(indexes)) if name]
         if not names:
             raise DoesNotFit(f"the schema has no message at position {indexes}")
-        return [message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name)) for name in names]
+        found = [message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name)) for name in names]
+        return self._found.setdefault(position, found)
+
+
+@lru_cache(MAX_CACHED_CLASSES)
+def _is_same_message(generated: Any, own: Any) -> bool:
+    return bool(generated.DESCRIPTOR.full_name == own.DESCRIPTOR.full_name)
 
 
 def _has_all_fields(kind: Any, data: bytes) -> bool:

@@ -24,7 +24,6 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, NoReturn
 
-from walrusmq.runtime.limits.process import skip_slow_imports
 from walrusmq.runtime.system import system
 from walrusmq.runtime.system.piped_process import claim_pipes
 from walrusmq.testing.nodes.disk import FOLDER_PREFIX
@@ -53,7 +52,6 @@ def main() -> NoReturn:
     gc.set_threshold(YOUNG_OBJECTS)
     gc.enable()
     system.raise_file_limit()
-    skip_slow_imports()
 
     incoming, outgoing = claim_pipes()
     parent = Parent(outgoing)

@@ -1,0 +1,136 @@
+"""Chooses the branch of a union for a value: the first that fits and loses nothing, as fastavro does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any
+
+from walrusmq.schemas.avro import logical
+from walrusmq.schemas.avro.binary import write_number
+from walrusmq.schemas.avro.generating import FAULTS, located
+from walrusmq.schemas.avro.model import Type
+from walrusmq.schemas.avro.values import (
+    MAX_CLASSES_PER_TYPE,
+    PLAIN_CLASSES,
+    Form,
+    WrongType,
+    may_take,
+    unknown_field,
+    without_objects,
+    wrong_type,
+)
+from walrusmq.schemas.limits import Budget
+from walrusmq.schemas.mismatch import Mismatch
+from walrusmq.schemas.objects import Fields
+
+SIGNIFICAND_BITS = {"float": 24, "double": 53}
+FIELDS_PER_STEP = 8
+"""Comparing names is cheaper than writing values."""
+
+
+def needs_names(union: Type) -> bool:
+    """Whether the name of an object's class can decide between this union's branches."""
+    kinds = [branch.kind for branch in union.members]
+    return "record" in kinds and kinds.count("record") + kinds.count("map") > 1
+
+
+class Branches:
+    """Writes values of one union. ``writers`` has the generated function for each branch."""
+
+    def __init__(self, union: Type, form: Form, writers: list[Callable[..., None]]) -> None:
+        self._union = union
+        self._form = form
+        self._writers = writers
+        self._kinds = [branch.kind for branch in union.members]
+        self._by_label = {branch.label: [index] for index, branch in enumerate(union.members)}
+        self._by_name: dict[str, list[int]] = {}
+        for index, branch in enumerate(union.members):
+            if branch.name:
+                self._by_name.setdefault(branch.name, []).append(index)
+        self.order: Callable[[Any], list[int]] = lru_cache(MAX_CLASSES_PER_TYPE)(self._order)
+        """The branches that may take a value of a class, in the order in which they are tried."""
+
+    def write(self, value: Any, out: bytearray, depth: int, budget: Budget) -> None:
+        """Try the branches in turn. If none fits, raise the error of the one that came furthest."""
+        if type(value) not in PLAIN_CLASSES or (type(value) is dict and self._form is Form.OBJECT):
+            value = without_objects(value, self._form)
+        budget.spend(1 + len(self._kinds) // 8)
+
+        start = len(out)
+        misfits = []
+        for index, content in self._candidates(value):
+            if self._kinds[index] == "record" and isinstance(content, dict):
+                budget.spend(len(content) // FIELDS_PER_STEP)
+                if mismatch := unknown_field(self._union.members[index], self._form, content):
+                    budget.spend()
+                    misfits.append(mismatch)
+                    continue
+
+            write_number(out, index)
+            try:
+                self._writers[index](content, out, depth, budget)
+            except FAULTS as error:
+                mismatch = located(error)
+            else:
+                return
+
+            del out[start:]
+            budget.spend()
+            if mismatch.keys or not isinstance(mismatch, WrongType):
+                misfits.append(mismatch)
+
+        raise _furthest(misfits) if misfits else wrong_type(self._union, self._form, value)
+
+    def _candidates(self, value: Any) -> list[tuple[int, Any]]:
+        """A value can name its branch: ``(name, value)``, or ``{name: value}`` in JSON."""
+        order = self.order(type(value))
+        if type(value) is int and len(order) > 1:
+            order = sorted(order, key=lambda index: _would_round(self._kinds[index], value))
+        elif type(value) is Fields:  # Two records may have the same fields.
+            order = self._by_name.get(value.name) or order
+
+        bare = [(index, value) for index in order]
+        if isinstance(value, tuple) and len(value) == 2 and self._form is Form.PYTHON:
+            return self._named(*value) or bare
+        if isinstance(value, dict) and len(value) == 1 and self._form is Form.JSON:
+            return bare + self._named(*next(iter(value.items())))
+        return bare
+
+    def _named(self, name: Any, content: Any) -> list[tuple[int, Any]]:
+        found = isinstance(name, str) and (self._by_label.get(name) or self._by_name.get(name))
+        return [(index, content) for index in found or ()]
+
+    def _order(self, kind: type) -> list[int]:
+        kinds = self._kinds
+        members = self._union.members
+        if kind is type(None):
+            return [kinds.index("null")] if "null" in kinds else []
+
+        order = [index for index in range(len(kinds)) if kinds[index] != "null"]
+        if "float" in kinds and "double" in kinds[kinds.index("float") :]:  # A double is more precise.
+            single, double = kinds.index("float"), kinds.index("double")
+            order = [double if index == single else index for index in order if index != double]
+
+        if kind is Fields:
+            return sorted(order, key=lambda index: kinds[index] != "record")
+        if "map" in kinds:  # fastavro takes a record only if no map fits.
+            order.sort(key=lambda index: kinds[index] == "record")
+        if kind in PLAIN_CLASSES:
+            return [index for index in order if may_take(members[index], self._form, kind)]
+        if not issubclass(kind, str):  # Its text is the last resort.
+            order.sort(key=lambda index: kinds[index] == "string" and not logical.logical_type(members[index]))
+        return order
+
+
+def _furthest(misfits: list[Mismatch]) -> Mismatch:
+    return max(misfits, key=lambda mismatch: len(mismatch.keys))
+
+
+def _would_round(kind: str, number: int) -> bool:
+    """Whether ``kind`` is a floating-point type that can't hold this integer exactly."""
+    if kind not in SIGNIFICAND_BITS:
+        return False
+
+    significant_digits = f"{abs(number):b}".rstrip("0")
+    return len(significant_digits) > SIGNIFICAND_BITS[kind]
