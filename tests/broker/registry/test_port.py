@@ -124,7 +124,7 @@ def test_the_flag_needs_no_value(capsys):
 
 async def test_without_the_extra_the_start_says_what_to_install(tmp_path, monkeypatch):
     monkeypatch.setattr(formats, "_is_installed", lambda _: False)
-    with pytest.raises(SettingError, match='the extra "schema-registry": pip install "avro'):
+    with pytest.raises(SettingError, match='the extra "schema-registry": pip install "jsonschema-spec'):
         async with running_node(tmp_path, schema_registry_listen="127.0.0.1:0"):
             pass
 
