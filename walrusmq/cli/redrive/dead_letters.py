@@ -198,28 +198,40 @@ class Origins:
 
 def find_format(dead_letter: Record) -> DeadLetterFormat | None:
     """If a record was dead-lettered more than once, only the last set of headers counts."""
-    return next((KINDS[name] for name, _ in reversed(dead_letter.headers) if name in KINDS), None)
+    for name, _ in reversed(dead_letter.headers):
+        if name in KINDS:
+            return KINDS[name]
+    return None
 
 
 def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
     """A dead letter's key and value at the place that its headers name, without those headers."""
-    first_own = max(index for index, (name, _) in enumerate(dead_letter.headers) if name == kind.header("topic"))
-    if kind in SPRING_KINDS:  # its headers about the exception may come first
-        first_own = 0
-    prefixes = (kind.prefix, *kind.other_prefixes)
-    others = [header for header in dead_letter.headers[first_own:] if not header[0].startswith(prefixes)]
+    headers = dead_letter.headers
+    topic_header = kind.header("topic")
+    first_own = 0  # Spring's headers about the exception may come first
+    if kind not in SPRING_KINDS:
+        first_own = len(headers) - 1
+        while headers[first_own][0] != topic_header:
+            first_own -= 1
 
-    return dead_letter._replace(
-        topic=(dead_letter.header(kind.header("topic")) or b"").decode(errors="replace"),
-        partition=_number(dead_letter, kind, "partition"),
-        offset=_number(dead_letter, kind, "offset"),
-        headers=(*dead_letter.headers[:first_own], *others),
+    prefixes = (kind.prefix, *kind.other_prefixes)
+    others = [header for header in headers[first_own:] if not header[0].startswith(prefixes)]
+
+    latest = dict(headers)
+    return Record(
+        topic=(latest[topic_header] or b"").decode(errors="replace"),
+        partition=_number(latest, kind, "partition"),
+        offset=_number(latest, kind, "offset"),
+        timestamp=dead_letter.timestamp,
+        key=dead_letter.key,
+        value=dead_letter.value,
+        headers=(*headers[:first_own], *others),
     )
 
 
-def _number(dead_letter: Record, kind: DeadLetterFormat, field: str) -> int:
+def _number(headers: dict[str, bytes | None], kind: DeadLetterFormat, field: str) -> int:
     header = kind.header(field)
-    text = dead_letter.header(header) or b""
+    text = headers.get(header) or b""
     if kind in SPRING_KINDS and len(text) == SPRING_NUMBER_BYTES[field]:
         return int.from_bytes(text)
 
