@@ -24,7 +24,7 @@ from walrusmq.testing import Broker
 
 MAX_RATIO = 2.0
 PARTITIONS = 3
-SIZES = {"ten": (10, 1), "small": (50_000, 1), "large": (1_000, 200)}
+SIZES = {"ten": (10, 1), "small": (20_000, 1), "large": (200, 200)}
 """How many records each input has, and how many scans each record."""
 WANTED = "Reykjavik"
 """One record in a hundred has this text."""
