@@ -339,6 +339,8 @@ class Bench:
         else:
             words = "copy", topic, "--no-groups", "--from", self._servers, "--to", self._other
             cpu_s, _ = self._run(python, "-m", "walrusmq", *words)
+            with Admin(self._other) as admin:
+                admin.delete_topic("_walrusmq_copy")  # The next run must not build on this one's progress.
         self._count_and_delete(topic, self._other)
         return cpu_s
 
