@@ -709,3 +709,21 @@ async def test_a_blocks_own_error_wins_over_a_failed_answer_and_an_exit_costs_no
 
     lookups = [each.request for each in queue.requests("Metadata") if each.request.topics]
     assert [each.allow_auto_topic_creation for each in lookups] == [True, False]
+
+
+@pytest.mark.parametrize("is_first_join", [False, True])
+@in_client_time
+async def test_a_member_leaves_although_its_join_has_no_answer_yet(queue, is_first_join):
+    consumer = worker()
+    if not is_first_join:
+        await consumer.start()
+        queue.heartbeat = {"error_code": ErrorCode.UNKNOWN_MEMBER_ID}
+
+    queue.delays_s["ShareGroupHeartbeat"] = 0.4
+    starting = asyncio.create_task(consumer.start())
+    await asyncio.sleep(0.2 if is_first_join else 1.6)
+    starting.cancel()
+    await asyncio.wait([starting])
+    await consumer.close()
+
+    assert [each.request.member_epoch for each in queue.requests("ShareGroupHeartbeat")][-2:] == [0, -1]

@@ -50,6 +50,8 @@ class ShareMember:
         self._cluster = cluster
         self._prepare = prepare
         self._epoch = JOIN
+        self._may_be_listed = False
+        """Whether the group may have this member. A join counts as soon as it is sent: a close may cancel its wait."""
         self._interval_s = RETRY_S
 
     async def check_broker(self) -> None:
@@ -71,7 +73,12 @@ class ShareMember:
     async def join(self) -> None:
         """Send heartbeats until the member has partitions. Raises a ClientError."""
         backoff = Backoff(FIRST_PAUSE_S, RETRY_S)
-        await self._heartbeat()
+        try:
+            await self._heartbeat()
+        except ClientError:  # a leave would meet the same error, and only delay it
+            self._may_be_listed = False
+            raise
+
         while not self.assigned:
             if is_frozen(asyncio.get_running_loop()):
                 raise cannot_wait(f"share group {self.group} has no partition for this consumer yet")
@@ -136,6 +143,8 @@ class ShareMember:
         """
         if epoch == JOIN:
             await self._prepare()
+            self._may_be_listed = True
+
         request = ShareGroupHeartbeatRequest(
             group_id=self.group,
             member_id=self.member_id,
@@ -149,9 +158,10 @@ class ShareMember:
 
     async def leave(self) -> None:
         """Leave the group. A failure is only logged: the session times out anyway."""
-        if self._epoch == JOIN:
+        if not self._may_be_listed:
             return
-        self._epoch = JOIN
+
+        self._may_be_listed = False
         try:
             async with client_clock().timeout(LEAVE_TIMEOUT_S):
                 response = await self._send(LEAVE)
