@@ -21,21 +21,29 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 from walrusmq import client
 from walrusmq.client.consumer.attempts import ErrorTypes
 from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
+from walrusmq.client.consumer.loops import Loop
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
 )
+from walrusmq.client.producer.accumulator import check_topic
+from walrusmq.client.producer.producer import Prepared
 from walrusmq.client.producer.transactions import Transaction
-from walrusmq.client.records import K, Record, V
+from walrusmq.client.records import HeadersLike, K, Record, V
 from walrusmq.client.share.consumer import DEFAULT_MAX_RECORDS
 from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS
-from walrusmq.client.share.records import ShareRecord
+from walrusmq.client.share.records import AcknowledgeType, ShareRecord
 from walrusmq.client.threads.client_thread import Call, ClientThread
 from walrusmq.client.threads.exit_hook import Exit
-from walrusmq.client.threads.user_threads import BlockingLoop, call_in_thread, iterate, process_in_threads
+from walrusmq.client.threads.inbox import DeliveryFuture, Inbox
+from walrusmq.client.threads.reads import BlockingLoop, JobLoop, Reads, steps_of
+from walrusmq.client.threads.user_threads import call_in_thread, process_in_threads
 
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
+MAX_LOADED_KINDS = 10_000
+"""For how many topics and classes a producer remembers that their schemas are loaded."""
+NOT_OPEN = "the client isn't open: use `with`, or call start()"
 
 _exit = Exit()
 
@@ -81,12 +89,16 @@ class Blocking(Generic[C]):
         return False
 
     def _start(self) -> None:
-        self._thread = ClientThread.open(f"walrusmq {type(self).__name__}")
+        thread = ClientThread.open(f"walrusmq {type(self).__name__}")
         try:
+            self._attach(thread)
             self._run(self._client.start())
         except BaseException:
             self._stop()
             raise
+
+    def _attach(self, thread: ClientThread) -> None:
+        self._thread = thread
 
     def close(self) -> None:
         """Finish any pending work, and disconnect."""
@@ -119,11 +131,16 @@ class Blocking(Generic[C]):
         thread = self._thread
         if thread is None:
             work.close()
-            raise client.Closed("the client isn't open: use `with`, or call start()")
+            raise client.Closed(NOT_OPEN)
 
         context = contextvars.copy_context()
         context.run(THREAD.set, threading.current_thread())
         return thread.wait_for(Call(work), context, undo)
+
+    def _require_thread(self) -> ClientThread:
+        if (thread := self._thread) is None:
+            raise client.Closed(NOT_OPEN)
+        return thread
 
     def _stop(self) -> None:
         _exit.producers -= {self}
@@ -159,56 +176,6 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
     return call
 
 
-class DeliveryFuture(Future[client.RecordMetadata]):
-    """A future for a record's delivery. Once you retrieve its error, `flush` no longer raises that error."""
-
-    def __init__(self, delivery: client.Delivery, thread: ClientThread | None = None) -> None:
-        super().__init__()
-        self._thread = thread
-        self.set_running_or_notify_cancel()
-        self._delivery = delivery
-        delivery.add_done_callback(self._finish)
-
-    def _finish(self, delivery: client.Delivery) -> None:
-        if delivery.batch.error is None:
-            self.set_result(delivery.result())
-        else:
-            self.set_exception(delivery.batch.error)
-
-    def exception(self, timeout: float | None = None) -> BaseException | None:
-        if self._thread is not None and not self.done():
-            self._thread.check_caller()
-        super().exception(timeout)
-        return self._delivery.exception()
-
-    def result(self, timeout: float | None = None) -> client.RecordMetadata:
-        self.exception(timeout)
-        return super().result()
-
-
-def delivering(
-    method: Callable[Concatenate[C, P], Coroutine[Any, Any, client.Delivery]],
-) -> Callable[Concatenate[Blocking[C], P], Future[client.RecordMetadata]]:
-    """Wrap a method so that it returns a future with a blocking ``result()``."""
-
-    @wraps(method)
-    def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> Future[client.RecordMetadata]:
-        thread = self._thread
-
-        async def work() -> DeliveryFuture:
-            delivery = await method(self._client, *args, **kwargs)
-            assert isinstance(self._client, client.Producer)
-            await self._client._wait_if_deferred()  # the next call runs in another task
-            return DeliveryFuture(delivery, thread)
-
-        future = self._run(work())
-        if _exit.has_begun:  # no later exit hook would deliver this record
-            _exit.flush()
-        return future
-
-    return call
-
-
 def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[Blocking[C], P], R]:
     """Wrap a plain method of the asyncio client, so that it runs in the client's thread."""
 
@@ -217,12 +184,21 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
         async def work() -> R:
             return method(self._client, *args, **kwargs)
 
-        result = self._run(work())
+        return self._run(work())
 
-        # No later exit hook would send a share consumer's acknowledgement.
-        if _exit.has_begun and isinstance(self, ShareConsumer):
+    return call
+
+
+def answering(method: Callable[..., None], ack_type: AcknowledgeType) -> Callable[[Any, ShareRecord[Any, Any]], None]:
+    """Wrap a share consumer's method for an answer, so that it doesn't wait for the client's thread."""
+
+    @wraps(method)
+    def call(self: Blocking[AsyncShareConsumer], record: ShareRecord[Any, Any]) -> None:
+        thread = self._require_thread()
+        thread.check_caller()
+        thread.post(partial(self._client._send_answer, self._client._note_answer(record, ack_type), ack_type))
+        if _exit.has_begun:  # no later exit hook would send it
             _exit.flush()
-        return result
 
     return call
 
@@ -238,9 +214,38 @@ class Producer(Blocking[AsyncProducer]):
     ('visits', 'visits')
     """
 
+    _inbox: Inbox | None = None
+
     @arguments_of(AsyncProducer)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._client = client.Producer(*args, **kwargs)
+        self._has_serializer = self._client._key_serializer is not None or self._client._value_serializer is not None
+        self._loaded: set[tuple[str, type, type]] = set()
+
+    def _attach(self, thread: ClientThread) -> None:
+        self._serializing = threading.RLock()  # a serializer needn't be safe for threads
+        self._inbox = Inbox(self._client, thread)
+        super()._attach(thread)
+
+    def _stop(self) -> None:
+        inbox = self._inbox
+        self._inbox = None
+        super()._stop()
+        if inbox is not None:
+            inbox.is_closed = True
+
+    def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        super()._close(partial(self._cut_off_and, close))
+
+    async def _cut_off_and(self, end: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        if (inbox := self._inbox) is not None:
+            inbox.cut_off()
+        await end()
+
+    async def _empty_inbox_and(self, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
+        if (inbox := self._inbox) is not None:
+            inbox.empty()
+        return await work()
 
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
@@ -252,10 +257,75 @@ class Producer(Blocking[AsyncProducer]):
     def _flush(self) -> None:
         self.flush()
 
-    send = waiting(AsyncProducer.send)
-    enqueue = delivering(AsyncProducer.enqueue)
+    def send(
+        self,
+        topic: str,
+        value: Any = None,
+        key: Any = None,
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+        headers: HeadersLike | None = None,
+    ) -> client.RecordMetadata:
+        """Send a record, and wait until it is stored. See `walrusmq.client.Producer.send`."""
+        prepare = self._serialize if self._has_serializer else self._client._prepare_record
+        record = prepare(topic, value, key, headers, partition, timestamp_ms)
+        return self._run(self._empty_inbox_and(partial(self._client._send_prepared, topic, partition, record)))
+
     send_and_wait = send
-    flush = waiting(AsyncProducer.flush)
+
+    def enqueue(
+        self,
+        topic: str,
+        value: Any = None,
+        key: Any = None,
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+        headers: HeadersLike | None = None,
+    ) -> Future[client.RecordMetadata]:
+        """Accept a record, and wait only if the brokers can't keep up. See `walrusmq.client.Producer.enqueue`."""
+        inbox = self._inbox
+        if inbox is None:
+            raise client.Closed(NOT_OPEN)
+        if type(topic) is not str:
+            check_topic(topic)
+
+        if self._has_serializer:
+            record = self._serialize(topic, value, key, headers, partition, timestamp_ms)
+        else:
+            record = self._client._prepare_record(topic, value, key, headers, partition, timestamp_ms)
+
+        future = DeliveryFuture(inbox)
+        if not inbox.put(future, topic, partition, record):
+            self._run(inbox.accept(future, topic, partition, record))
+        if _exit.has_begun:  # no later exit hook would deliver this record
+            _exit.flush()
+        return future
+
+    def _serialize(
+        self,
+        topic: str,
+        value: Any,
+        key: Any,
+        headers: HeadersLike | None,
+        partition: int | None,
+        timestamp_ms: int | None,
+    ) -> Prepared:
+        self._require_thread().check_caller()  # after a fork, the lock may be held for ever
+
+        loading = self._client._loading
+        if loading is not None and (kind := (topic, type(key), type(value))) not in self._loaded:
+            self._run(self._client._load(loading, topic, key, value))
+            if len(self._loaded) >= MAX_LOADED_KINDS:
+                self._loaded.clear()
+            self._loaded.add(kind)
+
+        with self._serializing:
+            return self._client._prepare_record(topic, value, key, headers, partition, timestamp_ms)
+
+    def flush(self) -> None:
+        """Wait until all records accepted so far are stored or have failed. See `walrusmq.client.Producer.flush`."""
+        self._run(self._empty_inbox_and(self._client.flush))
+
     send_offsets_to_transaction = waiting(AsyncProducer.send_offsets_to_transaction)
 
     @contextmanager
@@ -309,13 +379,13 @@ class Producer(Blocking[AsyncProducer]):
             self._client._leave(transaction)
 
         try:
-            self._run(end())
+            self._run(self._cut_off_and(end))
         except Exception:
             self._client._send_back()
             raise
         except BaseException:
             with suppress(client.Closed):  # a signal handler has closed the producer
-                self._run(leave())
+                self._run(self._cut_off_and(leave))
             raise
 
 
@@ -323,6 +393,11 @@ class Processing(Blocking[AnyConsumer]):
     """A blocking client that has ``process``."""
 
     _is_closing = False
+
+    def _attach(self, thread: ClientThread) -> None:
+        self._client._calls.has_threads = True
+        self._client._deserializers.lock = threading.RLock()
+        super()._attach(thread)
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Let ``process`` finish its running handlers before closing, because their threads can't be cancelled."""
@@ -365,6 +440,7 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
             if kwargs.get(name) is not None:
                 kwargs[name] = partial(asyncio.to_thread, partial(self._listen, kwargs[name]))
         self._client = client.Consumer(*args, **kwargs)
+        self._reads = Reads(self, self._client, self._refuse_in_listener)
 
     def _listen(self, listener: Callable[[Partitions], object], partitions: Partitions) -> None:
         self._listening.add(threading.current_thread())
@@ -393,12 +469,6 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
     def _note_reader(self) -> None:
         self._client._note_reader()
 
-    def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Run one read. If Ctrl-C keeps its records from reaching the caller, the next read returns them."""
-        self._refuse_in_listener()
-        self._note_reader()
-        return self._run(read(), partial(self._client._give_back, threading.current_thread()))
-
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
     end_offsets = waiting(AsyncConsumer.end_offsets)
     seek_to_beginning = waiting(AsyncConsumer.seek_to_beginning)
@@ -416,30 +486,31 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
     paused = passing_on(AsyncConsumer.paused)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
-        return iterate(self._client, self._read)
+        return self._reads.each(lambda: self._client._begin_loop(self._client._each()), stops_at_end=False)
 
     def read(self, *, until: str) -> Iterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return BlockingLoop(self._client.read(until=until), self._read)
+        records = Loop(self._client._until(until), self._client._begin_loop)
+        return BlockingLoop(partial(self._reads.each, records.__aiter__, stops_at_end=True))
 
     def batches(
         self, max_records: int | None = None, *, max_wait_ms: float | None = None, max_bytes: int | None = None
     ) -> Iterator[list[Record[K, V]]]:
         """Read records in batches. See `walrusmq.client.Consumer.batches`."""
         batches = self._client.batches(max_records, max_wait_ms=max_wait_ms, max_bytes=max_bytes)
-        return BlockingLoop(batches, self._read)
+        return BlockingLoop(partial(self._reads.batches, batches))
 
     @notes_reader
     def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
-        return self._read(self._client.getone)
+        return self._reads.getone()
 
     @notes_reader
     def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[client.TopicPartition, list[Record[K, V]]]:
         """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
-        return self._read(partial(self._client.getmany, timeout_ms=timeout_ms, max_records=max_records))
+        return self._reads.call(partial(self._client.getmany, timeout_ms=timeout_ms, max_records=max_records))
 
     def process(
         self,
@@ -457,6 +528,7 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
         self._refuse_in_listener()
         process_in_threads(
             self._client,
+            self._require_thread(),
             self._run,
             handle,
             concurrency=concurrency,
@@ -489,25 +561,23 @@ class ShareConsumer(Processing[AsyncShareConsumer], Generic[K, V]):
     def _flush(self) -> None:
         self.commit()
 
-    put_back = passing_on(AsyncShareConsumer.put_back)
-    accept = passing_on(AsyncShareConsumer.accept)
-    release = passing_on(AsyncShareConsumer.release)
-    reject = passing_on(AsyncShareConsumer.reject)
-    renew = passing_on(AsyncShareConsumer.renew)
+    put_back = answering(AsyncShareConsumer.put_back, AcknowledgeType.PUT_BACK)
+    accept = answering(AsyncShareConsumer.accept, AcknowledgeType.ACCEPT)
+    release = answering(AsyncShareConsumer.release, AcknowledgeType.RELEASE)
+    reject = answering(AsyncShareConsumer.reject, AcknowledgeType.REJECT)
+    renew = answering(AsyncShareConsumer.renew, AcknowledgeType.RENEW)
     commit = waiting(AsyncShareConsumer.commit)
     assignment = passing_on(AsyncShareConsumer.assignment)
 
     def __iter__(self) -> Iterator[ShareRecord[K, V]]:
-        is_stopped = self._client._calls.loops.watch()
-        return iter(lambda: self._run(self._client._read_one(is_stopped)), None)
+        return JobLoop(self, self._client)
 
     def batches(
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
     ) -> Iterator[list[ShareRecord[K, V]]]:
         """Yield lists of records. See `walrusmq.client.ShareConsumer.batches`."""
-        return iterate(
-            self._client.batches(max_records, idle_timeout_ms=idle_timeout_ms), lambda step: self._run(step())
-        )
+        step = steps_of(self._client.batches(max_records, idle_timeout_ms=idle_timeout_ms).__aiter__)
+        return iter(lambda: self._run(step()), None)
 
     def getone(self) -> ShareRecord[K, V]:
         """Wait for a record, and return it."""
@@ -532,6 +602,7 @@ class ShareConsumer(Processing[AsyncShareConsumer], Generic[K, V]):
         """Call ``handle`` in up to ``concurrency`` threads. After Ctrl-C or `close`, the calls in progress finish."""
         process_in_threads(
             self._client,
+            self._require_thread(),
             self._run,
             handle,
             concurrency=concurrency,

@@ -42,6 +42,7 @@ def test_a_blocking_method_has_the_same_defaults_and_passes_each_argument_on(nam
     consumer = getattr(blocking, name)("localhost", "t", group="g")
     consumer._client = inner = mock.create_autospec(consumer._client)
     consumer._run = lambda work, undo=None: asyncio.run(work)
+    consumer._require_thread = mock.Mock()
     given = {argument: number + 2 for number, argument in enumerate(defaults(client)) if argument != "handle"}
     getattr(consumer, method)(*[print] * (method == "process"), **given)
 

@@ -2,7 +2,8 @@
 
 A task or thread that reads puts its consumer's `Enqueued` into `READERS`, and the tasks that it starts inherit that.
 A producer compares `READERS` with the last value for the same batch, which is all that a record costs. If they differ,
-it begins a `Span`. A blocking producer ends its spans in its own thread.
+it begins a `Span`. A blocking producer ends its spans in its own thread. Its records first wait in an inbox, and
+`Queued` stands for them until they have their spans.
 
 A failed record holds up the commits until the program has checked its delivery, and has then *gone on*. The check alone
 isn't enough: awaiting a failed delivery raises its error, which may end the program.
@@ -19,7 +20,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import update_wrapper
 from types import MethodType
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
 if TYPE_CHECKING:
     from walrusmq.client.producer.batch import Batch, Delivery
@@ -110,11 +111,59 @@ def _find_successors(moved: list[Delivery]) -> dict[Batch, range]:
     return found
 
 
+class Waiting(Protocol):
+    """A blocking producer's `Inbox`, as a reader sees it."""
+
+    is_closed: bool
+
+    @property
+    def has_records(self) -> bool: ...
+
+    def post(self, callback: Callable[[], object]) -> None: ...
+
+
+class Queued:
+    """The records that are in an inbox now. It ends with the spans that their reader has once they have left it."""
+
+    def __init__(self, inbox: Waiting, find_spans: Callable[[], list[Span]]) -> None:
+        self.ended: Future[None] = Future()
+        self.ended.set_running_or_notify_cancel()
+        self._inbox = inbox
+        self._spans: list[Span] = []
+
+        def begin() -> None:
+            self._spans = find_spans()
+            self._follow(list(self._spans))
+
+        inbox.post(begin)
+
+    def hurry(self) -> None:
+        """See `Span.hurry`."""
+        self._inbox.post(self._hurry_spans)
+
+    def _hurry_spans(self) -> None:
+        for span in self._spans:
+            span.hurry()
+
+    def _follow(self, left: list[Span]) -> None:
+        while left and left[-1].ended.done():
+            left.pop()
+
+        if left:
+            left[-1].ended.add_done_callback(lambda _: self._follow(left))
+        else:
+            self.ended.set_result(None)
+
+
+Pending = Span | Queued
+
+
 class Enqueued:
     """What the readers of one consumer, or the handler of one job, have enqueued. Used in the consumer's thread."""
 
     def __init__(self) -> None:
         self._pending: dict[Span, None] = {}
+        self._inboxes: dict[Waiting, None] = {}
         self._failures: deque[Failure] = deque()
         self._overflow: BaseException | None = None
         """The error of a failure beyond `MAX_FAILURES`."""
@@ -130,13 +179,31 @@ class Enqueued:
             others = [reader for reader in readers if not reader._is_closed]
             READERS.set((*others, self) if others else self._alone)
 
+    def include_inbox(self, inbox: Waiting) -> None:
+        """Call this before a reader's record goes into an inbox. Any thread may call this."""
+        for other in list(self._inboxes):
+            if other.is_closed:
+                self._inboxes.pop(other, None)
+        self._inboxes[inbox] = None
+
     def close(self) -> None:
         """Track no more failures."""
         self._is_closed = True
         self._failures.clear()
 
-    def pending(self) -> list[Span]:
-        """The spans whose outcome is unknown."""
+    def pending(self) -> list[Pending]:
+        """The records whose outcome is unknown. The inboxes come first, since records move from there into spans."""
+        queued = [Queued(inbox, self._find_spans) for inbox in list(self._inboxes) if inbox.has_records]
+        return [*queued, *self._find_spans()]
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether all records are known to be stored. They are looked for in the order in which they move."""
+        if self._inboxes and any(inbox.has_records for inbox in list(self._inboxes)):
+            return False
+        return not self._pending and not self._failures
+
+    def _find_spans(self) -> list[Span]:
         return list(self._pending)
 
     def _end(self, span: Span, failures: list[Failure]) -> None:
@@ -166,7 +233,7 @@ class Enqueued:
         return self.find_unchecked_error() is not None or self._must_go_on
 
 
-async def wait_for_spans(spans: Collection[Span]) -> None:
+async def wait_for_spans(spans: Collection[Pending]) -> None:
     """Wait until each of these records is stored or has failed."""
     for span in spans:
         span.hurry()

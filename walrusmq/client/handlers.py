@@ -7,6 +7,7 @@ import inspect
 import logging
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
+from types import CoroutineType
 from typing import Any
 
 from walrusmq.client.errors import ClientError, SchemaUnavailable, WrongHandler
@@ -37,7 +38,7 @@ def check_handler(handle: Callable[[Any], object]) -> None:
 
 def require_awaitable(result: object) -> Awaitable[object]:
     """Return what an asynchronous handler has returned. Raises WrongHandler."""
-    if not inspect.isawaitable(result):
+    if type(result) is not CoroutineType and not inspect.isawaitable(result):
         raise WrongHandler("process() needs an async def without yield: for a plain function, use walrusmq.blocking")
     return result
 

@@ -10,10 +10,10 @@ import asyncio
 import logging
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Protocol
+from typing import Any, Protocol, TypeVar
 
 from walrusmq.client.errors import Unreadable
 from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
@@ -32,10 +32,15 @@ DOUBT_S = 0.1
 CALM_S = 1.0
 """A signal may fail a handler just before it stops the call. So after a calm, giving up waits for a moment."""
 
+STREAK_S = 0.002
+"""For how long a worker goes from one quick handler to the next, without the event loop."""
+
 IN_HANDLER: ContextVar[object] = ContextVar("in a handler", default=None)
 """The `ProcessCall` whose handler is calling."""
 
 log = logging.getLogger("walrusmq.client")
+
+S = TypeVar("S")
 
 
 class Fetching(Protocol):
@@ -45,6 +50,31 @@ class Fetching(Protocol):
     wakeup: asyncio.Event
 
     def notify(self) -> None: ...
+
+
+class Workplace:
+    """Where handlers run. Here, that is the event loop. A blocking consumer's handler is a subclass, with threads.
+
+    A worker handles a *streak* of records there, which ends after `STREAK_S`, or with a record that needs the event
+    loop. So a thread is woken once for many quick handlers.
+    """
+
+    def run(self, streak: Coroutine[Any, Any, None]) -> Awaitable[None]:
+        """Run a streak, which awaits nothing but its handlers."""
+        return streak
+
+    def guard(self, step: Callable[[S], bool]) -> Callable[[S], bool]:
+        """Let a streak use the consumer's state in this step. The step must not use the event loop."""
+        return step
+
+    def post(self, callback: Callable[[], object]) -> None:
+        """Let a streak's step have something done in the event loop."""
+        callback()
+
+
+def workplace_of(handle: object) -> Workplace:
+    """Where a handler of ``process`` runs."""
+    return handle if isinstance(handle, Workplace) else Workplace()
 
 
 class ProcessCall(ABC):

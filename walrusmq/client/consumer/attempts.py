@@ -12,7 +12,7 @@ from typing import Any
 
 from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_header
 from walrusmq.client.consumer.deserializers import Deserializers
-from walrusmq.client.consumer.window import Item
+from walrusmq.client.consumer.window import Item, Window
 from walrusmq.client.handlers import (
     described,
     described_with_cause,
@@ -23,14 +23,15 @@ from walrusmq.client.handlers import (
     require_awaitable,
     warn_with_traceback,
 )
-from walrusmq.client.process_calls import ProcessCall
+from walrusmq.client.process_calls import STREAK_S, ProcessCall, workplace_of
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
+from walrusmq.runtime.timing import clocks
 
 ErrorTypes = type[Exception] | Iterable[type[Exception]]
 
-CURRENT_ITEM: ContextVar[Item | None] = ContextVar("current item", default=None)
-"""The item whose handler is calling, also through a task or a thread that it has started."""
+CURRENT_RECORD: ContextVar[Record | None] = ContextVar("current record", default=None)
+"""The record whose handler is calling, also through a task or a thread that it has started."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -46,6 +47,19 @@ class Outcome(Enum):
     OUTAGE = auto()
     VOID = auto()
     """The attempt says nothing about its record."""
+
+
+@dataclass(slots=True)
+class Streak:
+    """The attempts that one worker makes in a row in one partition. All but the last have succeeded."""
+
+    item: Item
+    window: Window
+    go_on: Callable[[Streak], bool]
+    """Called after a success. If it returns True, `item` is the next one."""
+    ends_at: float = 0.0
+    is_open: bool = True
+    """Whether the attempt at `item` has yet to be ended."""
 
 
 def check_error_types(given: ErrorTypes) -> tuple[type[Exception], ...]:
@@ -89,9 +103,15 @@ class Attempts:
             return 0.0
         return self.dead_letters.wait_s_for(item.record, item.position.high_watermark)
 
-    async def make(self, item: Item, call: ProcessCall) -> Outcome:
-        """Call the handler once. Raises a final error."""
-        record = item.record
+    def is_routine(self, record: Record) -> bool:
+        """Whether a record needs nothing but a call of the handler, so that it can be part of a streak."""
+        if self.dead_letters is not None and self.dead_letters.is_copy(record):
+            return False
+        return not (self.deserializers.is_loading and self.deserializers.lacks_schema(record))
+
+    async def make(self, streak: Streak, call: ProcessCall) -> Outcome:
+        """Call the handler once for each item of a streak, and return the last outcome. Raises a final error."""
+        record = streak.item.record
         is_copy = self.dead_letters is not None and self.dead_letters.is_copy(record)
         if is_copy and latest_header(record, GIVEN_UP) is not None:
             return Outcome.GIVEN_UP
@@ -100,22 +120,31 @@ class Attempts:
             await self.deserializers.try_to_load(record)
             return Outcome.VOID  # the partition may have been paused or moved meanwhile
 
-        CURRENT_ITEM.set(item)
         try:
-            if self.tracer is None:
-                await self._call(record)
-            else:
-                with self.tracer.process(record, self.group):
-                    await self._call(record)
+            await workplace_of(self.handle).run(self._run(streak))
         except BaseException as error:
             if self.is_cancelled or is_own_cancellation(error) or not is_records_fault(error):
                 raise
-            return await self._handle_failure(item, error, call)
+            return await self._handle_failure(streak.item, error, call)
 
         return Outcome.VOID if self.is_cancelled else Outcome.HANDLED
 
-    def _call(self, record: Record) -> Awaitable[object]:
-        return require_awaitable(self.handle(self.deserializers.of_one(record)))
+    async def _run(self, streak: Streak) -> None:
+        handle = self.handle
+        deserialize = self.deserializers.of_one
+        streak.ends_at = clocks.steady_s() + STREAK_S
+
+        while True:
+            record = streak.item.record
+            CURRENT_RECORD.set(record)
+            if self.tracer is None:
+                await require_awaitable(handle(deserialize(record)))
+            else:
+                with self.tracer.process(record, self.group):
+                    await require_awaitable(handle(deserialize(record)))
+
+            if not streak.go_on(streak):
+                return
 
     async def _handle_failure(self, item: Item, error: BaseException, call: ProcessCall) -> Outcome:
         if (cause := find_cause(error, self.outage_errors)) is not None:

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.group.classic_protocol import JOIN_AGAIN, Membership
 from walrusmq.client.consumer.positions import IN_DOUBT, Position
-from walrusmq.client.enqueued import Enqueued, Span, wait_for_spans
+from walrusmq.client.enqueued import Enqueued, Pending, wait_for_spans
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.handlers import wait_at_most
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
@@ -51,7 +51,7 @@ class Checkpoint(NamedTuple):
 
     offsets: dict[Position, tuple[bytes, int]]
     """With each offset, the id of its topic."""
-    spans: list[Span]
+    spans: list[Pending]
 
     @property
     def is_waiting(self) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
 
-from walrusmq.client.consumer.attempts import CURRENT_ITEM, Attempts, ErrorTypes, check_error_types
+from walrusmq.client.consumer.attempts import CURRENT_RECORD, Attempts, ErrorTypes, check_error_types
 from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
@@ -238,6 +238,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             fetcher = Fetcher(self._cluster, resume_at, self._isolation, self._unreachable_timeout_s, self._rack)
             first_timestamp = EARLIEST if self._reset_to is None else self._reset_to
             self._reader = reader = Reader(self._cluster, fetcher, self._subscription, first_timestamp)
+            reader.reads_in_runs = self._calls.has_threads
 
             await reader.subscribe(self._subscription.names)
             await reader.match()
@@ -332,7 +333,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return set(self._require_reader().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._begin_loop(self._present_each(self._begin_read().each(self._calls.loops.watch())))
+        return self._begin_loop(self._present_each(self._each()))
+
+    def _each(self) -> AsyncGenerator[Record]:
+        return self._begin_read().each(self._calls.loops.watch())
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
@@ -407,12 +411,17 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
+            record = await self._get_raw()
+            if presented := self._present_records([record]):
+                return presented[0]
+            await self._deserializers.try_to_load(record)
+
+    async def _get_raw(self) -> Record:
+        while True:
             self._calls.loops.warn_of_ignoring("getone()")
             position = await self._begin_read().poll()
             if position is not None and (records := position.hand_out(1)):
-                if presented := self._present_records(records):
-                    return presented[0]
-                await self._deserializers.try_to_load(records[0])
+                return records[0]
 
     @notes_reader
     async def getmany(
@@ -522,9 +531,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             try:
                 await dispatcher.run(self._closing)
             except Unreadable as error:
-                if position := reader.fetcher.positions.get(TopicPartition(error.topic, error.partition)):
-                    position.unreadable = error.offset
+                self._note_unreadable(error)
                 raise
+
+    def _note_unreadable(self, error: Unreadable) -> None:
+        assert self._reader is not None
+        if position := self._reader.fetcher.positions.get(TopicPartition(error.topic, error.partition)):
+            position.unreadable = error.offset
 
     def stop_processing(self) -> None:
         """Make `process` take no more records, and return once its handlers have finished. This doesn't wait.
@@ -559,12 +572,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
         reader = self._require_reader()
-        if (
-            (item := CURRENT_ITEM.get()) is not None
-            and item.position.where == position.where
-            and self._calls.is_calling
-        ):
-            offset = position.keep_unfinished(item.record.offset, offset)
+        record = CURRENT_RECORD.get()
+        if record is not None and (record.topic, record.partition) == position.where and self._calls.is_calling:
+            offset = position.keep_unfinished(record.offset, offset)
 
         # An abort must not undo a rebalance callback's seek, because the callback won't run again for the retry.
         is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling

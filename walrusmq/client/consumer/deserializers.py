@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import AbstractContextManager
 from typing import Any
 
 from walrusmq.client.consumer.positions import Position
@@ -57,6 +58,8 @@ class Deserializers:
         self.is_loading = self._loading_key is not None or self._loading_value is not None
         self._timeout_s = math.inf if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
         self._outage: RequestBackoff | None = None
+        self.lock: AbstractContextManager[object] | None = None
+        """A blocking consumer sets this, so that the user's functions needn't be safe for threads."""
 
     def _find_missing_schema(self, record: Record) -> tuple[LoadingDeserializer, Hashable] | None:
         for deserializer, data, is_key in (
@@ -102,38 +105,51 @@ class Deserializers:
             check()
 
     def of_all(self, records: list[Record], position: Position) -> list[Record[Any, Any]]:
-        """Deserialize records until one fails, one needs an unloaded schema or the time is up, and put the rest back.
+        """Like `present`, for records that a position has just handed out. It gets the rest back."""
+        presented: list[Record[Any, Any]] = []
+        try:
+            presented = self.present(records)
+        except Unreadable as error:
+            position.unreadable = error.offset
+            raise
+        finally:
+            position.put_back(len(records) - len(presented))
+        return presented
+
+    def present(self, records: list[Record]) -> list[Record[Any, Any]]:
+        """Deserialize records until one fails, one needs an unloaded schema or the time is up.
 
         If the very first record fails, its error is raised. If the first record needs a schema, the result is empty,
         and the caller must call `try_to_load`.
         """
         presented: list[Record[Any, Any]] = []
         deadline = clocks.steady_s() + MAX_BATCH_S
-        try:
-            for record in records:
-                if presented and clocks.steady_s() > deadline:
-                    break
-                if self.is_loading and self._find_missing_schema(record) is not None:
-                    break
-                try:
-                    presented.append(self.of_one(record))
-                except Unreadable:
-                    if not presented:
-                        position.unreadable = record.offset
-                        raise
-                    break
+        for record in records:
+            if presented and clocks.steady_s() > deadline:
+                break
+            if self.is_loading and self._find_missing_schema(record) is not None:
+                break
+            try:
+                presented.append(self.of_one(record))
+            except Unreadable:
+                if not presented:
+                    raise
+                break
 
-            if self._tracer is not None and presented:
-                self._tracer.receive(presented, self._group)
-        except BaseException:
-            presented = []
-            raise
-        finally:
-            position.put_back(len(records) - len(presented))
+        if self._tracer is not None and presented:
+            self._tracer.receive(presented, self._group)
         return presented
 
     def of_one(self, record: Record[Any, Any]) -> Record[Any, Any]:
         """Deserialize a record. Raises Unreadable."""
+        if self._key is None and self._value is None:
+            return record
+        if self.lock is None:
+            return self._convert(record)
+        with self.lock:
+            return self._convert(record)
+
+    def _convert(self, record: Record[Any, Any]) -> Record[Any, Any]:
         topic, partition, offset, timestamp, key, value, headers = record
         try:
             if key is not None and self._key is not None:
@@ -142,4 +158,4 @@ class Deserializers:
                 value = self._loading_value(value, headers) if self._loading_value else self._value(value)
         except Exception as error:
             raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}") from error
-        return Record(topic, partition, offset, timestamp, key, value, headers)
+        return tuple.__new__(Record, (topic, partition, offset, timestamp, key, value, headers))

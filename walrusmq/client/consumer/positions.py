@@ -322,6 +322,12 @@ class Position:
         """Mark a record from `begin` as handled. Earlier records may still be in progress."""
         del self._unhandled[offset]
 
+    def pass_on(self, finished: int, following: int) -> None:
+        """`finish` one record, and hand out and `begin` the next one."""
+        del self._unhandled[finished]
+        self._unhandled[following] = None
+        self.at += 1
+
     @property
     def held_bytes(self) -> int:
         """The size of the buffered batches, and of the unpacked one."""
@@ -528,15 +534,18 @@ class Position:
             self.buffered_bytes = 0
             self.error = None
 
-    def hand_out(self, max_records: int | None = None) -> list[Record]:
-        """Return the next records that have arrived, even if they were stored in several batches."""
-        requested = max_records or MAX_RUN
-        max_bytes = self.unpacked_bytes + MAX_JOINED_BYTES
+    def unpack_run(self, count: int, size_bytes: int) -> None:
+        """Unpack until that many records are ready, or batches of that size have been opened."""
+        max_bytes = self.unpacked_bytes + size_bytes
         for _ in range(2 * MAX_JOINED_BATCHES):  # a batch takes at least two steps
-            is_enough = len(self.unpacked) - self.at >= requested or self.unpacked_bytes > max_bytes
+            is_enough = len(self.unpacked) - self.at >= count or self.unpacked_bytes > max_bytes
             if is_enough or (self._chunks is None and not self._batches):
                 break
             self._unpack_more()
+
+    def hand_out(self, max_records: int | None = None) -> list[Record]:
+        """Return the next records that have arrived, even if they were stored in several batches."""
+        self.unpack_run(max_records or MAX_RUN, MAX_JOINED_BYTES)
         records = self.unpacked[self.at : None if max_records is None else self.at + max_records]
         self.hand = len(records)
         self.at += self.hand

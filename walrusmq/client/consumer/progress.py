@@ -223,12 +223,14 @@ class HandedRecords:
             self._fetcher.recheck(position)
 
     def give_back(self, holder: Holder) -> None:
-        """Rewind to the records that were last handed out to ``holder``, because they never reached it."""
+        """Go back to the records that were last handed out to ``holder``, because they never reached it."""
         if (claim := self._claims.pop(holder, None)) is not None:
             for position in claim.positions:
                 self.rewind(position)
-        elif holder is self._holder and self.position is not None:
-            self.rewind(self.position)
+        elif holder is self._holder and (last := self.position) is not None:
+            last.put_back(last.hand)
+            self._fetcher.recheck(last)
+            self.advanced.set()
 
     def rewind(self, position: Position) -> None:
         """Go back to the first record that is in progress."""

@@ -11,8 +11,10 @@ import contextlib
 import logging
 import math
 import sys
+from bisect import bisect_left
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Container, Iterable, Mapping
 from functools import partial
+from operator import attrgetter
 
 from walrusmq.client.consumer.fetcher import Fetcher
 from walrusmq.client.consumer.positions import GROUP, USER, Position
@@ -40,8 +42,35 @@ from walrusmq.runtime.timing import clocks
 
 GAP_SHARE = 0.5
 """In this part of the time for a stop or a revocation, ``process`` may still fill gaps: see ``dispatcher``."""
+RUN_RECORDS = 1024
+RUN_BYTES = 512 << 10
+"""How much is unpacked for one crossing between threads, which costs as much as a hundred small records."""
 
 log = logging.getLogger("walrusmq.client")
+
+
+class Following:
+    """The records after the one that was just handed out, for as long as its reader may go on without a `poll`."""
+
+    def __init__(self, fetcher: Fetcher, position: Position, *, stops_at_end: bool) -> None:
+        self._fetcher = fetcher
+        self._position = position
+        self._records = position.unpacked
+        self._stops_at_end = stops_at_end
+
+    def peek(self) -> list[Record]:
+        """Empty after a seek, a pause, a commit, or a read by another thread."""
+        position = self._position
+        records = self._records
+        if position.unpacked is not records or position.holds or not position.hand or self._fetcher.failure is not None:
+            return []
+
+        end = bisect_left(records, position.until or 0, key=attrgetter("offset")) if self._stops_at_end else None
+        return records[position.at : end]
+
+    def advance(self, count: int) -> None:
+        """The last of these records is in progress, and those before it are handled."""
+        self._position.at += count
 
 
 class Reader:
@@ -66,9 +95,13 @@ class Reader:
         self.fill_until = -math.inf
         """Until when ``process`` may fill the gaps of those partitions."""
 
+        self.turn_ends_at = 0.0
+        """Until when a loop takes records without a `poll`. Any thread may lower this."""
+        self.reads_in_runs = False
+        """Whether to unpack small batches together, because other threads can only take what is unpacked."""
+
         self._clock = client_clock()
         self._cluster = cluster
-        self._yield_at = 0.0
         self._first_timestamp = first_timestamp
         self._first_seen: dict[str, tuple[bytes, int]] = {}
         """The id and the partition count that each topic had when the consumer subscribed to it."""
@@ -87,7 +120,7 @@ class Reader:
     async def _end_turn(self) -> None:
         """Let the clients do their due work, and send the present partition to the back of the queue."""
         await self._clock.catch_up()
-        self._yield_at = clocks.steady_s() + TURN_S
+        self.turn_ends_at = clocks.steady_s() + TURN_S
         self.begin_read()  # another task may have read meanwhile
 
         if (position := self.progress.position) is not None:
@@ -97,7 +130,7 @@ class Reader:
 
     def wake_loops(self) -> None:
         """Make each loop poll before its next record, so that it notices a stop."""
-        self._yield_at = -math.inf
+        self.turn_ends_at = -math.inf
         self.fetcher.notify()
 
     async def poll(
@@ -111,7 +144,7 @@ class Reader:
         progress = self.progress
         self.begin_read()
 
-        if clocks.steady_s() > self._yield_at:
+        if clocks.steady_s() > self.turn_ends_at:
             await self._end_turn()
         if fetcher.failure is not None:
             raise fetcher.failure
@@ -142,7 +175,10 @@ class Reader:
         A position without records goes to the back of the queue.
         """
         try:
+            is_used_up = position.at >= len(position.unpacked)
             position.unpack()
+            if is_used_up and self.reads_in_runs:
+                position.unpack_run(RUN_RECORDS, RUN_BYTES)
         finally:
             if not (has_records := position.at < len(position.unpacked)):
                 self.fetcher.recheck(position)
@@ -182,7 +218,7 @@ class Reader:
                 yield records[at]
                 if position.unpacked is not records or position.holds or not position.hand:
                     break  # there was a seek, a pause, a commit or another reader while we waited
-                if clocks.steady_s() > self._yield_at:
+                if clocks.steady_s() > self.turn_ends_at:
                     break
 
     async def find_unfinished(self) -> AsyncIterator[set[Position]]:
@@ -232,7 +268,7 @@ class Reader:
                     yield records[at]
                     if position.unpacked is not records or position.holds or not position.hand:
                         break
-                    if clocks.steady_s() > self._yield_at:
+                    if clocks.steady_s() > self.turn_ends_at:
                         break
 
                 if not self.is_unfinished(position):

@@ -58,8 +58,7 @@ class Retries:
     def follow(self, item: Item, outcome: Outcome) -> None:
         """Note how an attempt has ended, and plan the next."""
         if outcome is Outcome.HANDLED:
-            self._failing_share -= self._failing_share / RECENT_ATTEMPTS
-            self._outage.note_success(item)
+            self.note_success(item)
         elif outcome is Outcome.OUTAGE:
             self._outage.add(item, self._attempts.outage)
             if self._attempts.is_outage_by_cause:
@@ -75,6 +74,11 @@ class Retries:
         self._placed.discard(item)
         if self._due:
             self.fill_places()
+
+    def note_success(self, item: Item) -> None:
+        """All that `follow` does for an item that has never failed. This needs no event loop."""
+        self._failing_share -= self._failing_share / RECENT_ATTEMPTS
+        self._outage.note_success(item)
 
     def _count_failure(self, item: Item, outcome: Outcome) -> None:
         self._failing_share += (1 - self._failing_share) / RECENT_ATTEMPTS

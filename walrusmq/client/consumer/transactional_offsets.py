@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 from collections.abc import Coroutine, Iterable
 from enum import Enum
@@ -155,6 +156,7 @@ class Consumed:
         else:
             with contextlib.suppress(RuntimeError):  # the consumer is closed, and its loop with it
                 loop.call_soon_threadsafe(self._leave, outcome)
+            self._reader.turn_ends_at = -math.inf  # the next record needs a call, which comes after the rewind
 
     def _leave(self, outcome: Outcome) -> None:
         if self._is_over or (self._reader.is_in_transaction and not self._is_entered):

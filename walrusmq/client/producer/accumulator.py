@@ -14,11 +14,11 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 
-from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, Fields, one_by_one, size_of
+from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Fields, one_by_one, size_of
 from walrusmq.client.errors import ClientError, TransactionAborted
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Batch, Delivery, Losses, PartitionQueue, ProducerIdentity
-from walrusmq.client.producer.partitioner import partition_for
+from walrusmq.client.producer.partitioner import HASHES, hash_ahead, partition_for
 from walrusmq.runtime.text.plurals import counted
 
 MAX_SEQUENCE = 2**31 - 1
@@ -27,6 +27,12 @@ STALL_S = 1.0
 """A partition has stalled if one of its batches has waited this long."""
 
 log = logging.getLogger("walrusmq.client")
+
+
+def check_topic(topic: object) -> None:
+    """Raise TypeError unless this is a string."""
+    if not isinstance(topic, str):
+        raise TypeError(f"a topic name must be a string, not {type(topic).__name__}") from None
 
 
 class TopicQueue:
@@ -182,8 +188,7 @@ class Accumulator:
         try:
             queues = self.topics[topic]
         except KeyError:
-            if not isinstance(topic, str):
-                raise TypeError(f"a topic name must be a string, not {type(topic).__name__}") from None
+            check_topic(topic)
             queues = self.topics[topic] = TopicQueue(topic)
 
         self.allowance_bytes -= size_bytes
@@ -213,7 +218,7 @@ class Accumulator:
         queues = self.topics.get(topic)
         if queues is not None and queues.waiting is None and self.run is None and (partitions := queues.partitions):
             count = len(partitions)
-            batches = partitions[partition_for(key, count) if count > 1 else 0].batches
+            batches = partitions[HASHES[key] % count if count > 1 else 0].batches
             if batches:
                 batch = batches[-1]
                 grown_bytes = batch.size_bytes + size_bytes
@@ -349,6 +354,7 @@ class Accumulator:
         topic = batch.queue.topic
         moved = []
         refused: dict[int, Batch] = {}
+        hash_ahead(batch.records[1::FIELDS])
         for index, record in enumerate(one_by_one(batch.records)):
             requested = batch.chosen.get(index)
             if requested is None or requested < count:
@@ -416,8 +422,7 @@ class Accumulator:
         self._finish(batch)
 
         for part, error in zip(parts[len(halves) :], culprits.values(), strict=True):
-            part.finish(error)
-            self.losses.add(part)
+            self.losses.fail(part, error)
         if culprits:
             self._report(len(culprits), f" for {queue}", next(iter(culprits.values())))
 
@@ -437,6 +442,15 @@ class Accumulator:
         self._finish(batch)
         self._give_up(batch, error)
 
+    def refuse(self, topic: str, error: BaseException) -> Delivery:
+        """Fail a record that couldn't be added, after its caller has returned."""
+        delivery = Delivery()
+        delivery.batch = Batch(PartitionQueue(topic, -1), 0, CLOSED)
+        delivery.index = 0
+        delivery.batch.count = 1
+        self._give_up(delivery.batch, error)
+        return delivery
+
     def fail_unplaced(self, topic: str, error: BaseException) -> None:
         """Fail the records of a topic whose partitions can't be determined."""
         self._end_run()
@@ -454,8 +468,7 @@ class Accumulator:
         if count := self.count:
             self._report(count, "", error)
         for batch in self.unfinished:
-            batch.finish(error)
-            self.losses.add(batch)
+            self.losses.fail(batch, error)
         for collection in (self.unfinished, self.ready, self.unplaced, self.topics):
             collection.clear()
         self._reserved_bytes = self.allowance_bytes = 0
@@ -468,8 +481,7 @@ class Accumulator:
 
     def _give_up(self, batch: Batch, error: BaseException) -> None:
         self._report(batch.count, f" for {batch.queue}", error)
-        batch.finish(error)
-        self.losses.add(batch)
+        self.losses.fail(batch, error)
 
     def _report(self, count: int, where: str, error: BaseException) -> None:
         self._on_failure(error)

@@ -112,15 +112,17 @@ class Losses:
         self._batches: dict[Batch, None] = {}
         self._last_error: BaseException | None = None
 
-    def add(self, batch: Batch) -> None:
-        """Count the records of a failed batch."""
+    def fail(self, batch: Batch, error: BaseException) -> None:
+        """Fail a batch, and count its records."""
         batch.losses = self
         batch.seen = set()
         self.count += batch.count
         if len(self._batches) < MAX_FAILURES:
             self._batches[batch] = None
         else:
-            self._last_error = batch.error
+            self._last_error = error
+
+        batch.finish(error)  # last, since a blocking producer's users may look at once
 
     def see(self, batch: Batch, index: int) -> None:
         """Mark one record's error as retrieved. The other records of its batch still count."""
@@ -267,8 +269,8 @@ class Batch:
 
     def finish(self, error: BaseException | None = None) -> None:
         """Drop the records, and notify the waiters."""
-        self.is_done = True
         self.error = error
+        self.is_done = True
         self.records = []
         self.packed = None
         self.limit_bytes = CLOSED
@@ -280,15 +282,15 @@ class Batch:
         """Move the records to new batches, one for each group of indexes. Every record must be in a group."""
         records = one_by_one(self.records)
         parts = []
-        self.moved = [Delivery() for _ in records]
+        moved = [Delivery() for _ in records]
 
         for group in groups:
             part = Batch(self.queue, self.deadline, CLOSED)
             part.may_be_stored = self.may_be_stored
             part.may_create = False
             for index in group:
-                self.moved[index].batch = part
-                self.moved[index].index = part.count
+                moved[index].batch = part
+                moved[index].index = part.count
                 if index in self.chosen:
                     part.chosen[part.count] = self.chosen[index]
                 part.records += records[index]
@@ -296,5 +298,6 @@ class Batch:
                 part.count += 1
             parts.append(part)
 
+        self.moved = moved
         self.finish()
         return parts

@@ -13,7 +13,7 @@ from typing import Any, Generic, Self
 
 from walrusmq.client.consumer.transactional_offsets import Consumed, GroupConsumer, GroupOffsets, send_back
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
-from walrusmq.client.enqueued import READERS, Span
+from walrusmq.client.enqueued import READERS, Enqueued, Span
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
@@ -41,6 +41,9 @@ RESERVE = 0.25
 """If stalled partitions have filled the buffer, other partitions may exceed its limit by this fraction."""
 MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
+
+Prepared = tuple[int, bytes | None, bytes | None, Headers]
+"""A checked record's timestamp, and its serialized key, value and headers."""
 
 
 class Producer(AsyncioOnly, Generic[SentK, SentV]):
@@ -242,14 +245,15 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._loading is not None:
             await self._load(self._loading, topic, key, value)
 
-        timestamp_ms, raw_key, raw_value, raw_headers = self._prepare_record(
-            topic, value, key, headers, partition, timestamp_ms
-        )
-        if self._accumulator.allowance_bytes <= 0:
-            await self._wait_for_room(topic, partition, raw_key)
-        return await self._accept(topic, partition, timestamp_ms, raw_key, raw_value, raw_headers)
+        checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
+        return await self._send_prepared(topic, partition, checked)
 
     send_and_wait = send
+
+    async def _send_prepared(self, topic: str, partition: int | None, record: Prepared) -> RecordMetadata:
+        if self._accumulator.allowance_bytes <= 0:
+            await self._wait_for_room(topic, partition, record[1])
+        return await self._accept(topic, partition, *record)
 
     async def enqueue(
         self,
@@ -293,9 +297,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             if accumulator.allowance_bytes > 0:
                 if type(key) is bytes:
                     packed = NO_HEADERS if headers is None else pack_headers(encode_headers(headers))
-                    return self._track(accumulator.add_keyed(topic, now_ms, key, value, packed))
+                    return self._track(accumulator.add_keyed(topic, now_ms, key, value, packed), READERS.get())
                 if key is None and headers is None:
-                    return self._track(self._accept_keyless(topic, value, now_ms))
+                    return self._track(self._accept_keyless(topic, value, now_ms), READERS.get())
         elif (now_ms := floor(clocks.wall_s() * 1000.0)) != self._checked_ms:
             self._yield_if_behind(now_ms)
 
@@ -305,18 +309,21 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             await self._load(self._loading, topic, key, value)
         checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
         if accumulator.allowance_bytes > 0:
-            return self._track(self._accept(topic, partition, *checked))
+            return self._track(self._accept(topic, partition, *checked), READERS.get())
+        return await self._enqueue_when_ready(topic, partition, checked)
 
-        await self._wait_for_room(topic, partition, checked[1])
-        delivery = self._track(self._accept(topic, partition, *checked))
+    async def _enqueue_when_ready(self, topic: str, partition: int | None, record: Prepared) -> Delivery:
+        """Check the producer's state, wait for room, and renew the allowance."""
+        key = record[1]
+        await self._wait_for_room(topic, partition, key)
+        delivery = self._track(self._accept(topic, partition, *record), READERS.get())
         self._require_sender().pacer.defer(delivery, has_choice=partition is None and key is None)
         await client_clock().catch_up()
         return delivery
 
-    def _track(self, delivery: Delivery) -> Delivery:
+    def _track(self, delivery: Delivery, readers: tuple[Enqueued, ...]) -> Delivery:
         """Tell the consumers that the caller reads from. A transaction reports its own outcome, and so does `send`."""
         batch = delivery.batch
-        readers = READERS.get()
         if batch.readers is readers:
             return delivery
 
@@ -328,6 +335,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             assert self._sender is not None, "a record was accepted"
             batch.span = Span(delivery, readers, self._sender.send_now)
         return delivery
+
+    def _fail_if_stopped(self) -> None:
+        """Fail the records that were added after the sender had stopped."""
+        if self._sender is not None and self._sender.failure is not None:
+            self._accumulator.fail_all(self._sender.failure)
 
     def _yield_if_behind(self, now_ms: int) -> None:
         """Make this call of `enqueue` take its slow path, which lets the event loop run, if the loop was blocked."""
@@ -410,7 +422,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         checked = self._prepare_record(topic, value, key, headers, partition, timestamp_ms)
         if self._accumulator.allowance_bytes <= 0 and not self._find_room(topic, partition, checked[1]):
             raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
-        return self._track(self._accept(topic, partition, *checked))
+        return self._track(self._accept(topic, partition, *checked), READERS.get())
 
     def _send_checked(
         self, topic: str, partition: int | None, time_ms: int | None, key: Any, value: Any, headers: Headers
@@ -430,8 +442,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         headers: HeadersLike | None,
         partition: int | None,
         timestamp_ms: int | None,
-    ) -> tuple[int, bytes | None, bytes | None, Headers]:
-        """Return a record's timestamp, key, value and headers. An invalid record raises here, and spoils no batch."""
+    ) -> Prepared:
+        """An invalid record raises here, and spoils no batch. Any thread may call this."""
         if partition is not None and (not isinstance(partition, int) or partition < 0):
             raise IndexError(f"{topic} has no partition {partition!r}")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import math
 import ssl
@@ -15,7 +14,6 @@ from walrusmq.client.admin.share_groups import find_positions
 from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.consumer.subscription import Subscription
-from walrusmq.client.enqueued import Enqueued, wait_for_spans
 from walrusmq.client.errors import (
     AsyncioOnly,
     ClientError,
@@ -28,7 +26,6 @@ from walrusmq.client.errors import (
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
-    require_awaitable,
 )
 from walrusmq.client.loop_stops import IsStopped, never_stopped
 from walrusmq.client.metadata import TopicPartition
@@ -41,8 +38,8 @@ from walrusmq.client.records import K, Record, V
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
 from walrusmq.client.share.member import ShareMember
-from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Rules, Worker
-from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, ShareRecord, with_lock
+from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Handler, Rules, Worker
+from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Job, ShareRecord, with_lock
 from walrusmq.client.share.session import Acknowledgement
 from walrusmq.client.tracing import Tracer, for_client
 from walrusmq.runtime.timing import clocks
@@ -69,7 +66,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     Each record is locked for this worker, for 30 seconds by default. Answer it with `accept`, `release` or `reject`,
     or let `process` do that. A record without an answer goes to another worker when its lock expires. After five
     deliveries, the group gives the record up, and WalrusMQ keeps it as a dead letter. Records are fetched only while
-    you wait for them, and no more than you ask for.
+    you wait for them, and no more than you ask for. Only if your jobs take less than a millisecond, `process` and a
+    loop over the consumer fetch up to 200 more from WalrusMQ, and put back those that you don't reach in a moment.
 
     The broker must be WalrusMQ, or Kafka 4.2 or later. With WalrusMQ, a new group begins at the first record, and gets
     only committed records. With Kafka, pass ``auto_offset_reset="earliest"`` and ``isolation_level="read_committed"``.
@@ -250,12 +248,11 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     async def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
         is_stopped = self._calls.loops.watch()
-        while (record := await self._read_one(is_stopped)) is not None:
-            yield record
-
-    async def _read_one(self, is_stopped: IsStopped) -> ShareRecord[K, V] | None:
-        records = await self._read(1, is_stopped=is_stopped)
-        return records[0] if records else None
+        read_ahead = self._require_fetching().read_ahead
+        while records := await self._read(1, is_stopped=is_stopped, may_read_ahead=True):
+            handed_at = clocks.steady_s()
+            yield records[0]
+            read_ahead.note(1, clocks.steady_s() - handed_at)
 
     async def getone(self) -> ShareRecord[K, V]:
         """Wait for a record, and return it. If it can't be read, it is released, and Unreadable is raised."""
@@ -292,47 +289,72 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         timeout_s: float = math.inf,
         idle_s: float = math.inf,
         is_stopped: IsStopped = never_stopped,
+        *,
+        may_read_ahead: bool = False,
     ) -> list[ShareRecord[K, V]]:
-        fetcher = self._require_fetching()
-        if (clock := client_clock()).is_behind:
-            await clock.catch_up()
-
-        max_records = min(max_records, MAX_RECORDS)
         records: list[ShareRecord[K, V]] = []
-        while not records and not is_stopped():
-            taken = await fetcher.next_records(max_records, timeout_s, idle_s, is_wanted=lambda: not is_stopped())
+        while not records:
+            taken = await self._take(max_records, timeout_s, idle_s, is_stopped, may_read_ahead=may_read_ahead)
             if not taken:
                 break
 
             if self._deserializers.is_loading:
-                await self._load_schemas(fetcher, taken)
-
-            deadline = clocks.steady_s() + MAX_BATCH_S
-            for index, (record, lock) in enumerate(taken):
-                if records and clocks.steady_s() > deadline:
-                    fetcher.keep_for_next_read(taken[index:])
-                    break
-
-                lock.is_with_caller = True
-                lock.is_kept = False
-                try:
-                    records.append(with_lock(self._deserializers.of_one(record), lock))
-                except Unreadable as error:
-                    fetcher.links.acknowledge(lock, AcknowledgeType.RELEASE)
-                    fetcher.raise_later(error)
+                await self._load_schemas(taken)
+            records = self._present_all(taken)
 
         if self._tracer is not None:
             for own in _by_partition(records).values():
                 self._tracer.receive(own, self._group)
         return records
 
-    async def _load_schemas(self, fetcher: ShareFetcher, taken: list[tuple[Record, AcquisitionLock]]) -> None:
+    async def _take(
+        self, max_records: int, timeout_s: float, idle_s: float, is_stopped: IsStopped, *, may_read_ahead: bool
+    ) -> list[Job]:
+        fetcher = self._require_fetching()
+        if (clock := client_clock()).is_behind:
+            await clock.catch_up()
+        if is_stopped():
+            return []
+
+        return await fetcher.next_records(
+            min(max_records, MAX_RECORDS),
+            timeout_s,
+            idle_s,
+            is_wanted=lambda: not is_stopped(),
+            may_read_ahead=may_read_ahead,
+        )
+
+    def _present_all(self, taken: list[Job]) -> list[ShareRecord[K, V]]:
+        fetcher = self._fetcher
+        assert fetcher is not None
+        records: list[ShareRecord[K, V]] = []
+        deadline = clocks.steady_s() + MAX_BATCH_S
+        for index, (record, lock) in enumerate(taken):
+            if records and clocks.steady_s() > deadline:
+                fetcher.keep_for_next_read(taken[index:])
+                break
+
+            try:
+                records.append(self._present(record, lock))
+            except Unreadable as error:
+                fetcher.links.acknowledge(lock, AcknowledgeType.RELEASE)
+                fetcher.raise_later(error)
+        return records
+
+    def _present(self, record: Record, lock: AcquisitionLock) -> ShareRecord[K, V]:
+        """Raises Unreadable. Any thread may call this."""
+        lock.is_with_caller = True
+        lock.is_kept = False
+        return with_lock(self._deserializers.of_one(record), lock)
+
+    async def _load_schemas(self, taken: list[Job]) -> None:
+        links = self._open().links
         try:
             for record, _ in taken:
                 await self._deserializers.load(record, self._require_fetching)
         except BaseException:
             for _, lock in taken:
-                fetcher.links.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
+                links.auto_acknowledge(lock, AcknowledgeType.PUT_BACK)
             raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
@@ -357,13 +379,25 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     def _acknowledge(self, record: ShareRecord[K, V], ack_type: AcknowledgeType) -> None:
         self._cluster.check_caller()
-        fetcher = self._open()
+        self._send_answer(self._note_answer(record, ack_type), ack_type)
+
+    def _note_answer(self, record: ShareRecord[K, V], ack_type: AcknowledgeType) -> AcquisitionLock:
+        """Check an answer or a renewal. Any thread may call this."""
+        self._open()
         lock: AcquisitionLock | None = getattr(record, "_lock", None)
         if lock is None or lock.session.member_id != self._member.member_id:
             raise ValueError(f"{ack_type.name.lower()}() takes one record, just as this consumer has returned it")
-        if lock.ack_type is not None:
-            raise ValueError(f"the record of {lock} already has its answer: {lock.ack_type.name.lower()}")
-        fetcher.links.acknowledge(lock, ack_type)
+
+        earlier = lock.answer if lock.ack_type is None else lock.ack_type
+        if earlier is not None:
+            raise ValueError(f"the record of {lock} already has its answer: {earlier.name.lower()}")
+        if ack_type is not AcknowledgeType.RENEW:
+            lock.answer = ack_type
+        return lock
+
+    def _send_answer(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
+        if lock.ack_type is None and self._fetcher is not None:  # a blocking consumer may have put it back meanwhile
+            self._fetcher.links.acknowledge(lock, ack_type)
 
     async def commit(self) -> None:
         """Wait until the brokers have stored all answers and renewals so far. It doesn't answer any record itself.
@@ -443,19 +477,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         fetcher = self._require_fetching()
         self._cluster.check_caller()
 
-        async def handle_one(record: Record, lock: AcquisitionLock) -> None:
-            if self._deserializers.is_loading:
-                await self._deserializers.load(record, self._require_fetching)
-            with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
-                enqueued = Enqueued()
-                enqueued.include_caller()
-                await require_awaitable(handle(with_lock(self._deserializers.of_one(record), lock)))
-
-                await wait_for_spans(enqueued.pending())
-                if (error := enqueued.find_unchecked_error()) is not None:
-                    raise ClientError(f"a record that the handler has enqueued has failed: {error}") from error
-
-        worker = Worker(fetcher, handle_one, rules, idle_s=idle_s, has_threads=self._calls.has_threads)
+        handler = Handler(handle, self._deserializers, self._tracer, self._group, self._require_fetching)
+        worker = Worker(fetcher, handler, rules, idle_s=idle_s, has_threads=self._calls.has_threads)
         with self._calls.track(worker):
             try:
                 await worker.run(self._closing)

@@ -1,8 +1,8 @@
 """Acquires a share consumer's records from the leaders. ``routes`` finds the leaders, and ``links`` talks to them.
 
 A fetched record is locked, so no other consumer can work on it, and Kafka counts it as delivered even if it is never
-used. So nothing is prefetched. We fetch only while a caller waits, only as many records as that caller wants, and from
-one leader at a time.
+used. So we fetch only while a caller waits, from one leader at a time, and only as many records as that caller wants.
+``read_ahead`` has the one exception.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.errands import Errands, watched
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
-from walrusmq.client.records import Record
 from walrusmq.client.share.links import Link, Links
 from walrusmq.client.share.member import HEARTBEATS, ShareMember
-from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Limit, acquired_in
+from walrusmq.client.share.read_ahead import MAX_AHEAD_S, ReadAhead
+from walrusmq.client.share.records import AcknowledgeType, Job, Limit, acquired_in
 from walrusmq.client.share.routes import TICK_S, Fetchable, Routes
 from walrusmq.client.share.session import Report
 from walrusmq.protocol.error_codes import ErrorCode
@@ -65,6 +65,7 @@ class ShareFetcher:
         self.outages = Outages(timeout_s, self.end)
         self.idle_s = 0.0
         """For how long fetches have waited in vain since the last record or problem."""
+        self.read_ahead = ReadAhead()
 
         self._cluster = cluster
         self._member = member
@@ -73,7 +74,7 @@ class ShareFetcher:
         self._unassigned_s = 0.0
         """For how long callers have waited while the group gave this member no partition."""
         self._loop = asyncio.get_running_loop()
-        self._arrived: deque[tuple[Record, AcquisitionLock]] = deque()
+        self._arrived: deque[Job] = deque()
         self._unclaimed_at = 0.0
         """When the records that have arrived are put back."""
         self._error: ClientError | None = None
@@ -186,7 +187,8 @@ class ShareFetcher:
         *,
         only: Assigned | None = None,
         is_wanted: Callable[[], bool] = lambda: True,
-    ) -> list[tuple[Record, AcquisitionLock]]:
+        may_read_ahead: bool = False,
+    ) -> list[Job]:
         """Wait for up to ``max_records`` records.
 
         Every leader is asked at least once, even after the timeout, unless ``is_wanted`` returns False. ``only`` limits
@@ -222,9 +224,43 @@ class ShareFetcher:
 
             is_busy = any(other.had_records for other in links if other is not link)
             wait_s = 0 if is_busy else max(min(max(MAX_WAIT_S / len(links), MIN_WAIT_S), left_s), 0)
-            self._fetching = self.links.spawn(self._fetch(link, leaders[link.node_id], max_records, wait_s))
+            ahead = self.read_ahead.plan() if may_read_ahead and link.can_put_back else 0
+            self._fetching = self.links.spawn(
+                self._fetch_ahead(link, leaders[link.node_id], max_records, ahead, wait_s)
+            )
 
-    def keep_for_next_read(self, taken: list[tuple[Record, AcquisitionLock]]) -> None:
+    async def _fetch_ahead(self, link: Link, partitions: Fetchable, wanted: int, ahead: int, wait_s: float) -> None:
+        await self._fetch(link, partitions, min(wanted + ahead, MAX_RECORDS), wait_s)
+        is_suspect = any(lock.delivery_count > 1 or lock.is_last for _, lock in self._arrived)
+        if is_suspect:
+            self.read_ahead.stop()
+        if not ahead or len(self._arrived) <= wanted:
+            return
+
+        self._unclaimed_at = clocks.steady_s() + MAX_AHEAD_S
+        if is_suspect:
+            while len(self._arrived) > wanted:
+                self.links.auto_acknowledge(self._arrived.pop()[1], AcknowledgeType.PUT_BACK)
+            self._unclaimed_at = math.inf
+            await self.links.flush()  # the first job may kill the worker
+            self._unclaimed_at = clocks.steady_s() + UNCLAIMED_S
+
+    def peek(self) -> list[Job]:
+        """The jobs that have arrived. This and the next two methods need no event loop."""
+        return list(self._arrived) if self.failure is None else []
+
+    def drop(self, count: int) -> None:
+        """Note that a caller has taken the first of those jobs."""
+        for _ in range(count):
+            self._arrived.popleft()[1].is_with_caller = True
+
+    def take_if(self, is_wanted: Callable[[Job], bool]) -> Job | None:
+        """Take the next job that has arrived, if it is wanted."""
+        if self._arrived and self.failure is None and is_wanted(self._arrived[0]):
+            return self._arrived.popleft()
+        return None
+
+    def keep_for_next_read(self, taken: list[Job]) -> None:
         """Take back records that the caller had no time to deserialize, and renew their locks while they wait."""
         for _, lock in taken:
             lock.is_kept = True
@@ -232,10 +268,14 @@ class ShareFetcher:
         self._arrived.extendleft(reversed(taken))
         self._unclaimed_at = clocks.steady_s() + taken[0][1].lock_s
 
-    def _claim(self, max_records: int) -> list[tuple[Record, AcquisitionLock]]:
-        taken = [self._arrived.popleft() for _ in range(min(max_records, len(self._arrived)))]
+    def _claim(self, max_records: int) -> list[Job]:
+        claimed: list[Job] = []
         now = clocks.steady_s()
-        return [(record, lock) for record, lock in taken if lock.lost is None and now < lock.expires_at]
+        while self._arrived and len(claimed) < max_records:
+            _, lock = job = self._arrived.popleft()
+            if lock.lost is None and now < lock.expires_at:
+                claimed.append(job)
+        return claimed
 
     def _check(self) -> None:
         if self.failure is not None:
@@ -324,6 +364,7 @@ class ShareFetcher:
         now = clocks.steady_s()
         self._unclaimed_at = now + UNCLAIMED_S
         link.had_records = True
+        link.can_put_back = limit.can_put_back
         locks = session.acquire(assigned, where, counts, limit, link.fetched_at, now)
 
         rest = AcknowledgeType.GAP

@@ -35,6 +35,8 @@ class Link:
     fetched_at: float = -math.inf
     """When its last fetch began."""
     had_records: bool = False
+    can_put_back: bool = False
+    """See `Limit`. It is known once the leader has sent a record."""
     linger: asyncio.TimerHandle | None = None
 
 
@@ -96,15 +98,26 @@ class Links:
     def acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
         """Send an answer or a renewal within a moment."""
         lock.session.acknowledge(lock, ack_type)
+        self._send_soon_for(lock)
+
+    def _send_soon_for(self, lock: AcquisitionLock) -> None:
         for link in self.by_node.values():
-            if link.session is lock.session:
+            if link.linger is None and link.session is lock.session:
                 self.send_soon(link)
 
     def auto_acknowledge(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
         """Acknowledge a record on the user's behalf, unless it is already answered or the consumer is closed."""
-        if lock.ack_type is None and not self.is_closed:
-            lock.is_automatic = True
-            self.acknowledge(lock, ack_type)
+        if self.queue_automatic(lock, ack_type):
+            self._send_soon_for(lock)
+
+    def queue_automatic(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> bool:
+        """Like `auto_acknowledge`, but without the event loop. The next request or `maintain` sends the answer."""
+        if lock.ack_type is not None or lock.answer is not None or self.is_closed:
+            return False
+
+        lock.is_automatic = True
+        lock.session.acknowledge(lock, ack_type)
+        return True
 
     def put_back_all(self) -> None:
         """Put back all unanswered records, because the program is exiting for an unrelated reason, such as Ctrl-C."""

@@ -15,23 +15,30 @@ import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection
-from typing import NamedTuple
+from contextvars import Context, copy_context
+from dataclasses import dataclass, field
+from operator import is_
+from typing import Any, NamedTuple
 
+from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
-from walrusmq.client.errors import check_positive
+from walrusmq.client.enqueued import Enqueued, wait_for_spans
+from walrusmq.client.errors import ClientError, check_positive
 from walrusmq.client.handlers import (
     LAST_RETRY_S,
     described,
     is_own_cancellation,
     is_records_fault,
+    require_awaitable,
     warn_with_traceback,
 )
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.connection import SILENCE_S
-from walrusmq.client.process_calls import IN_HANDLER, ProcessCall
+from walrusmq.client.process_calls import IN_HANDLER, STREAK_S, ProcessCall, workplace_of
 from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
-from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock
+from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Job, ShareRecord, with_lock
+from walrusmq.client.tracing import Tracer
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing import clocks
 
@@ -49,7 +56,28 @@ HUNG_S = 300.0
 
 log = logging.getLogger("walrusmq.client")
 
-Job = tuple[Record, AcquisitionLock]
+
+class Handler(NamedTuple):
+    """The user's handler, and what surrounds each of its calls."""
+
+    handle: Callable[[ShareRecord[Any, Any]], Awaitable[object]]
+    deserializers: Deserializers
+    tracer: Tracer | None
+    group: str
+    check_consumer: Callable[[], object]
+    """Raises if the consumer has been closed."""
+
+
+@dataclass(slots=True)
+class Streak:
+    """The jobs that one task handles in a row: see `Workplace`. All but the last have been accepted."""
+
+    task: asyncio.Task[None]
+    job: Job
+    enqueued: Enqueued = field(default_factory=Enqueued)
+    count: int = 1
+    began_at: float = 0.0
+    busy_s: float = 0.0
 
 
 class Rules(NamedTuple):
@@ -88,7 +116,7 @@ class Worker(ProcessCall):
     def __init__(
         self,
         fetcher: ShareFetcher,
-        handle: Callable[[Record, AcquisitionLock], Awaitable[object]],
+        handler: Handler,
         rules: Rules,
         *,
         idle_s: float,
@@ -97,7 +125,7 @@ class Worker(ProcessCall):
         super().__init__(fetcher, rules.stop_timeout_s, has_threads=has_threads)
         self._clock = client_clock()
         self._idle_s = idle_s
-        self._handle = handle
+        self._handler = handler
         self._rules = rules
         self._queued: list[Job] = []
         """Fetched jobs that can't start yet.
@@ -187,7 +215,9 @@ class Worker(ProcessCall):
             jobs = await fetcher.next_records(1, 0, only=due)
             self._due = None
         else:
-            jobs = await fetcher.next_records(room, idle_s=self._idle_s, is_wanted=lambda: self._changes == changes)
+            jobs = await fetcher.next_records(
+                room, idle_s=self._idle_s, is_wanted=lambda: self._changes == changes, may_read_ahead=True
+            )
         if jobs:
             self._admit(jobs)
             await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers
@@ -268,18 +298,77 @@ class Worker(ProcessCall):
         if not self._may_begin(lock):
             return
 
+        task = asyncio.current_task()
+        assert task is not None
+        streak = Streak(task, (record, lock))
         try:
-            await self._handle(record, lock)
+            await self._handle(streak)
         except BaseException as error:  # a task would throw SystemExit out of the event loop
             if is_own_cancellation(error):
                 raise
             if is_records_fault(error):
-                await self._handle_failure(lock, error)
+                self._fetcher.read_ahead.stop()
+                await self._handle_failure(streak.job[1], error)
             else:  # stop the worker, or it would use up the deliveries of every job
                 self._fail(error)
         else:
             self._probe_at = None
-            self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.ACCEPT)
+            self._fetcher.read_ahead.note(streak.count, streak.busy_s / self._rules.concurrency)
+            self._fetcher.links.auto_acknowledge(streak.job[1], AcknowledgeType.ACCEPT)
+
+    async def _handle(self, streak: Streak) -> None:
+        """Raises the error of the streak's last job."""
+        handler = self._handler
+        if handler.deserializers.is_loading:
+            await handler.deserializers.load(streak.job[0], handler.check_consumer)
+
+        workplace = workplace_of(handler.handle)
+        streak.enqueued.include_caller()
+        await workplace.run(self._run(streak, workplace.guard(self._go_on)))
+
+        if pending := streak.enqueued.pending():
+            waiting_from = clocks.steady_s()
+            await wait_for_spans(pending)
+            streak.busy_s += clocks.steady_s() - waiting_from
+        if (error := streak.enqueued.find_unchecked_error()) is not None:
+            raise ClientError(f"a record that the handler has enqueued has failed: {error}") from error
+
+    async def _run(self, streak: Streak, go_on: Callable[[Streak], bool]) -> None:
+        handle, deserializers, tracer, group, _ = self._handler
+        context = copy_context()
+        streak.began_at = clocks.steady_s()
+
+        while True:
+            record, lock = streak.job
+            if tracer is None:
+                await require_awaitable(handle(with_lock(deserializers.of_one(record), lock)))
+            else:
+                with tracer.process(record, group):
+                    await require_awaitable(handle(with_lock(deserializers.of_one(record), lock)))
+
+            streak.busy_s = clocks.steady_s() - streak.began_at
+            if streak.busy_s > STREAK_S or not _is_present(context) or not go_on(streak):
+                return
+
+    def _go_on(self, streak: Streak) -> bool:
+        """Accept a job that has succeeded, and begin one that was read ahead, if all is calm."""
+        if self._stopped_at < math.inf or self._is_alone or self._queued or self._due or self._probe_at is not None:
+            return False
+        if not streak.enqueued.is_settled or (job := self._fetcher.take_if(self._is_routine)) is None:
+            return False
+
+        self._fetcher.links.queue_automatic(streak.job[1], AcknowledgeType.ACCEPT)
+        job[1].is_kept = True
+        self._running[streak.task] = job[1]
+        streak.job = job
+        streak.count += 1
+        return True
+
+    def _is_routine(self, job: Job) -> bool:
+        record, lock = job
+        if lock.delivery_count > 1 or lock.is_last or not self._may_begin(lock):
+            return False
+        return not (self._handler.deserializers.is_loading and self._handler.deserializers.lacks_schema(record))
 
     def _may_begin(self, lock: AcquisitionLock) -> bool:
         """Whether a job is still wanted. Other handlers may have run since it was fetched."""
@@ -300,7 +389,7 @@ class Worker(ProcessCall):
         if is_excused:  # the end may have caused the failure, so the job is put back
             return
 
-        is_retried = lock.ack_type is None and not lock.is_last
+        is_retried = lock.ack_type is None and lock.answer is None and not lock.is_last
         delay_s = self._rules.delay_s(lock.delivery_count, lock.limit.deliveries) if is_retried else 0
         then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
         failure = f"handling {lock} failed in delivery {lock.delivery_count}: {described(error)!r}{then}"
@@ -348,3 +437,9 @@ class Worker(ProcessCall):
 
     def _name_running(self) -> str:
         return first_few([str(lock) for task, lock in self._running.items() if task not in self._hung], 1)
+
+
+def _is_present(context: Context) -> bool:
+    """Whether no context variable has been set since this copy. One job's variables must not reach the next job."""
+    present = copy_context()
+    return len(present) == len(context) and all(map(is_, present.values(), context.values()))

@@ -76,6 +76,8 @@ class AcquisitionLock:
     """The time by which the broker's lock has certainly expired."""
     ack_type: AcknowledgeType | None = None
     """How the record was answered. Renewing its lock isn't an answer."""
+    answer: AcknowledgeType | None = None
+    """The program's own answer. A blocking consumer sets this at once, and `ack_type` later, in the client's thread."""
     is_automatic: bool = False
     """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
     is_with_caller: bool = False
@@ -103,6 +105,10 @@ class AcquisitionLock:
         return f"{self.where} at offset {self.offset}"
 
 
+Job = tuple[Record, AcquisitionLock]
+"""A record before it is deserialized, and its lock."""
+
+
 class ShareRecord(Record[K, V]):
     """A `Record` that a `ShareConsumer` holds until it accepts, releases or rejects it."""
 
@@ -114,12 +120,9 @@ class ShareRecord(Record[K, V]):
     def is_held(self) -> bool:
         """Whether the consumer still has the record's lock, as far as it knows. If not, another worker may have it."""
         lock = self._lock
-        if (
-            lock is None
-            or lock.ack_type is not None
-            or lock.lost is not None
-            or lock.session.connection.lost is not None
-        ):
+        if lock is None or lock.ack_type is not None or lock.answer is not None:
+            return False
+        if lock.lost is not None or lock.session.connection.lost is not None:
             return False
         return not lock.is_doubtful and clocks.steady_s() < lock.locked_at + lock.lock_s
 
@@ -134,7 +137,7 @@ class ShareRecord(Record[K, V]):
 
 def with_lock(record: Record[Any, Any], lock: AcquisitionLock) -> ShareRecord[Any, Any]:
     """A record with its lock."""
-    result: ShareRecord[Any, Any] = ShareRecord(*record)
+    result: ShareRecord[Any, Any] = tuple.__new__(ShareRecord, record)
     result.delivery_count = lock.delivery_count
     result._lock = lock
     return result

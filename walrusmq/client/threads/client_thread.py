@@ -1,6 +1,12 @@
 """The thread in which a blocking client runs its event loop.
 
-A call that this loop could never answer raises an error instead of hanging.
+Other threads reach a client in four ways:
+
+- A *call* runs a coroutine in the loop, and waits for it. One that the loop could never answer raises instead.
+- A *post* runs a function in the loop, and doesn't wait. Many posts share one wake-up.
+- A `Tray` has a consumer's next records while the loop sleeps.
+- The threads of ``process`` take `ClientThread.state_lock`, which is only free while the loop sleeps. No other thread
+  may take it, since a signal handler that waits for the loop could interrupt it there.
 """
 
 from __future__ import annotations
@@ -8,14 +14,17 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
+import os
+import selectors
 import threading
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
+from walrusmq.client.threads.tray import Tray
 from walrusmq.runtime.work.daemon_threads import is_exiting, try_to_start
 from walrusmq.runtime.work.loop_thread import LoopThread
 
@@ -125,6 +134,52 @@ class Call(Generic[R]):
         return task is not None and task.done() and not task.cancelled() and task.exception() is None
 
 
+Events = list[tuple[selectors.SelectorKey, int]]
+
+
+class SharingSelector(selectors.BaseSelector):
+    """Shares the clients' state with other threads while their loop sleeps."""
+
+    def __init__(self, selector: selectors.BaseSelector) -> None:
+        self.state_lock = threading.Lock()
+        self.state_lock.acquire()
+        self.trays: dict[object, Tray[Any]] = {}
+        """At most one for each consumer."""
+        self._selector = selector
+
+    def select(self, timeout: float | None = None) -> Events:
+        if self.trays:
+            self.trays = {owner: tray for owner, tray in self.trays.items() if tray.fill()}
+
+        self.state_lock.release()
+        try:
+            return self._selector.select(timeout)
+        finally:
+            self.state_lock.acquire()
+            self.clear_trays()
+
+    def clear_trays(self) -> None:
+        """Let no other thread take a record."""
+        for tray in self.trays.values():
+            tray.clear()
+
+    def close(self) -> None:
+        self._selector.close()
+        self.state_lock.release()
+
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        return self._selector.register(fileobj, events, data)
+
+    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
+        return self._selector.unregister(fileobj)
+
+    def modify(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        return self._selector.modify(fileobj, events, data)
+
+    def get_map(self) -> Mapping[Any, selectors.SelectorKey]:
+        return self._selector.get_map()
+
+
 class ClientThread(LoopThread):
     """Runs a client's event loop.
 
@@ -134,12 +189,17 @@ class ClientThread(LoopThread):
 
     _by_loop: dict[asyncio.AbstractEventLoop, ClientThread] = {}  # noqa: RUF012
 
+    _selector: SharingSelector
+
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._users = 1
         self._functions = ThreadPerFunction()
         self._calls: set[Call[Any]] = set()
         self._is_stopped = False
+        self._posts: deque[Callable[[], object]] = deque()
+        self._is_woken = False
+        """Whether the loop will run the posts."""
 
     @classmethod
     def open(cls, name: str) -> ClientThread:
@@ -162,6 +222,21 @@ class ClientThread(LoopThread):
         else:
             super()._run()
 
+    def _new_selector(self) -> SharingSelector:
+        return SharingSelector(super()._new_selector())
+
+    @property
+    def state_lock(self) -> threading.Lock:
+        """Its holder may use the clients' state, but not their event loop."""
+        return self._selector.state_lock
+
+    def set_tray(self, owner: object, tray: Tray[Any] | None) -> None:
+        """Replace a consumer's tray. Call this in the loop."""
+        if tray is None:
+            self._selector.trays.pop(owner, None)
+        else:
+            self._selector.trays[owner] = tray
+
     def _serve(self) -> None:
         self._by_loop[self.loop] = self
         self.loop.set_default_executor(self._functions)
@@ -169,6 +244,7 @@ class ClientThread(LoopThread):
             self._run_until_stopped()
         finally:
             self._is_stopped = True
+            self._run_posts()
             for call in list(self._calls):
                 if call.ended.locked():
                     call.ended.release()
@@ -198,6 +274,10 @@ class ClientThread(LoopThread):
         If Ctrl-C interrupts the wait, the call is cancelled. If the call had already succeeded, ``undo`` is called.
         """
 
+        def begin() -> None:
+            call.begin()
+            self._run_posts()
+
         def abandon() -> None:
             if undo is not None and call.has_result:
                 undo()
@@ -206,7 +286,7 @@ class ClientThread(LoopThread):
         try:
             self.check_caller()
             self._calls.add(call)
-            if not self._is_stopped and self._send(call.begin, context):
+            if not self._is_stopped and self._send(begin, context):
                 self._wait_until_ended(call)
             if call.task is None or not call.task.done() or call.task.cancelled():
                 raise Closed("the client is closed")
@@ -217,6 +297,32 @@ class ClientThread(LoopThread):
             if self.is_forked or not self._send(abandon, context):
                 call.work.close()
             raise
+
+    def post(self, callback: Callable[[], object]) -> None:
+        """Run a function in the loop, before any later call. Once the loop has stopped, it runs at once."""
+        self._posts.append(callback)
+        if self._is_stopped:
+            self._run_posts()
+        elif not self._is_woken and not self.is_forked:
+            try:
+                self._is_woken = True
+                self._send(self._run_posts, contextvars.Context())
+            except BaseException:  # after Ctrl-C, the next post must try again
+                self._is_woken = False
+                raise
+
+    def _run_posts(self) -> None:
+        self._is_woken = False
+        for _ in range(len(self._posts)):
+            try:
+                callback = self._posts.popleft()
+            except IndexError:  # the loop has stopped, and another thread runs them too
+                return
+
+            try:
+                callback()
+            except BaseException:  # such as a delivery callback's SystemExit, which must not drop the other posts
+                log.exception("a callback has failed in a client's thread")
 
     def _wait_until_ended(self, call: Call[Any]) -> None:
         if is_exiting():
@@ -247,3 +353,13 @@ class ClientThread(LoopThread):
             asyncio.run_coroutine_threadsafe(wind_down(), self.loop)
             self._thread.join()
             self._has_ended.result()
+
+
+def _clear_all_trays() -> None:
+    """The records belong to the parent of a fork."""
+    for thread in ClientThread._by_loop.values():
+        thread._selector.clear_trays()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_clear_all_trays)

@@ -1,4 +1,4 @@
-"""Runs the handlers and the iterators of the blocking consumers in the user's threads."""
+"""Runs the handlers of the blocking consumers in the user's threads."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import asyncio
 import contextvars
 import inspect
 import threading
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from concurrent.futures import wait
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.client.consumer.consumer import Consumer
@@ -16,13 +17,13 @@ from walrusmq.client.errors import Closed, WrongHandler
 from walrusmq.client.handlers import (
     check_handler,
 )
+from walrusmq.client.process_calls import Workplace
 from walrusmq.client.share.consumer import ShareConsumer
+from walrusmq.client.threads.client_thread import ClientThread
 from walrusmq.client.threads.handler_threads import HandlerThreads
 from walrusmq.runtime.work.tasks import shielded
 
 R = TypeVar("R")
-Read = Callable[[Callable[[], Coroutine[Any, Any, Any]]], Any]
-"""Runs one step of a loop in the client's event loop."""
 
 
 def call_in_thread(call: Callable[[R], object], argument: R) -> None:
@@ -31,6 +32,8 @@ def call_in_thread(call: Callable[[R], object], argument: R) -> None:
         result = call(argument)
     except StopIteration as error:  # an asyncio future can't hold StopIteration, and would never complete
         raise RuntimeError("a handler or listener raised StopIteration") from error
+    if result is None:
+        return
     if inspect.iscoroutine(result):  # none of its work is done, so its record must not count as handled
         result.close()
         raise WrongHandler("a blocking client can't await: give it a plain function, or use the async client")
@@ -38,60 +41,62 @@ def call_in_thread(call: Callable[[R], object], argument: R) -> None:
         raise WrongHandler("a function with yield does nothing when it is called: give the client a plain function")
 
 
-def iterate(items: AsyncIterable[R], read: Read) -> Iterator[R]:
-    """One loop over asynchronous items."""
-    iterator: AsyncIterator[R] | None = None
+class ThreadedHandler(Workplace):
+    """A plain function, as the handler of an asyncio consumer's ``process``. Its streaks run in threads."""
 
-    async def advance() -> tuple[R] | None:
-        nonlocal iterator
-        if iterator is None:
-            iterator = aiter(items)
+    def __init__(self, handle: Callable[[Any], object], client_thread: ClientThread, threads: HandlerThreads) -> None:
+        self._handle = handle
+        self._client_thread = client_thread
+        self._threads = threads
+
+    async def __call__(self, record: Any) -> None:
+        contextvars.copy_context().run(call_in_thread, self._handle, record)
+
+    async def run(self, streak: Coroutine[Any, Any, None]) -> None:
         try:
-            return (await anext(iterator),)
-        except StopAsyncIteration:
-            return None
+            future = self._threads.submit(partial(contextvars.copy_context().run, _run_at_once, streak))
+        except BaseException:
+            streak.close()
+            raise
 
-    while (found := read(advance)) is not None:
-        yield found[0]
+        with suppress(TimeoutError):  # asyncio raises a copy of that, without its cause and its traceback
+            await shielded(asyncio.wrap_future(future))
+        future.result()
+
+    def guard(self, step: Callable[[R], bool]) -> Callable[[R], bool]:
+        state_lock = self._client_thread.state_lock
+
+        def guarded(streak: R) -> bool:
+            with state_lock:
+                return step(streak)
+
+        return guarded
+
+    def post(self, callback: Callable[[], object]) -> None:
+        self._client_thread.post(callback)
 
 
-class BlockingLoop(Iterator[R]):
-    """The blocking side of a `Loop`: each ``for`` begins a new loop over the same items."""
-
-    def __init__(self, items: AsyncIterable[R], read: Read) -> None:
-        self._items = items
-        self._read = read
-        self._latest: Iterator[R] | None = None
-
-    def __iter__(self) -> Iterator[R]:
-        self._latest = iterate(self._items, self._read)
-        return self._latest
-
-    def __next__(self) -> R:
-        return next(self._latest or iter(self))
+def _run_at_once(work: Coroutine[Any, Any, None]) -> None:
+    """Run a coroutine that never waits, without an event loop."""
+    with suppress(StopIteration):
+        work.send(None)
+        raise AssertionError("a streak awaits nothing but its handlers")
 
 
 def process_in_threads(
     consumer: Consumer[Any, Any] | ShareConsumer[Any, Any],
+    client_thread: ClientThread,
     run: Callable[[Coroutine[Any, Any, None]], None],
     handle: Callable[[Any], object],
     **rules: Any,
 ) -> None:
     """Run a consumer's ``process`` with handlers in threads. After Ctrl-C, running handlers may finish."""
     check_handler(handle)
-    consumer._calls.has_threads = True
     is_running = threading.Lock()
-
-    async def in_thread(record: Any) -> None:
-        context = contextvars.copy_context()
-        future = threads.submit(lambda: context.run(call_in_thread, handle, record))
-        with suppress(TimeoutError):  # asyncio raises a copy of that, without its cause and its traceback
-            await shielded(asyncio.wrap_future(future))
-        future.result()
 
     async def work() -> None:
         with is_running:
-            await consumer.process(in_thread, **rules)
+            await consumer.process(ThreadedHandler(handle, client_thread, threads), **rules)
 
     threads = HandlerThreads(max(rules["concurrency"], 1))
     try:

@@ -43,7 +43,7 @@ class LoopThread(ABC):
         self.ident = threading.get_ident()
         self._has_ended.set_running_or_notify_cancel()
         try:
-            self._selector = system.new_selector()
+            self._selector = self._new_selector()
             self.loop = self._loop_type(self._selector)
             self.loop.call_soon(self._has_loop.set_result, self.loop)
             self._serve()
@@ -52,6 +52,9 @@ class LoopThread(ABC):
             awaited.set_exception(error)
         else:
             self._has_ended.set_result(None)
+
+    def _new_selector(self) -> selectors.BaseSelector:
+        return system.new_selector()
 
     @abstractmethod
     def _serve(self) -> None:
