@@ -305,7 +305,8 @@ with consumer:
     "Ctrl-C strikes while a record is on its way": """
 def interrupt(value):
     if value == b"1" and not struck:
-        struck.append(signal.pthread_kill(threading.main_thread().ident, signal.SIGINT))
+        struck.append(value)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
         caught.wait()
     return value
 
