@@ -16,6 +16,7 @@ from walrusmq.client.producer.accumulator import Accumulator
 from walrusmq.client.producer.batch import ProducerIdentity
 from walrusmq.client.producer.partitioner import partition_for
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.records.compression import Codec
 
 BATCH_BYTES = 300
 TIMEOUT_S = 30
@@ -107,6 +108,7 @@ class History:
             batch = self.accumulator.pop_batch(self.chance.choice(ready))
             assert batch.count == 1 or batch.size_bytes <= BATCH_BYTES
             assert batch.deadline <= self.sent[numbers_in(batch)[0]].at_s + TIMEOUT_S
+            batch.encode(Codec.NONE)
             self.in_flight.append(batch)
 
     def respond(self):

@@ -180,7 +180,7 @@ async def test_records_without_a_key_stick_to_one_partition_for_each_batch(boots
 async def test_a_crash_in_the_background_raises_in_the_caller(
     bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sender.Sender, "_settle", lambda *_: 1 / 0)
+    monkeypatch.setattr(sender.Sender, "_read_answer", lambda *_: 1 / 0)
     async with Producer(bootstrap) as producer:
         for _ in range(2):
             with pytest.raises(ZeroDivisionError):

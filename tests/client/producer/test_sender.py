@@ -116,7 +116,7 @@ async def test_a_flush_ends_the_lingering_only_of_earlier_records(cluster):
 @in_client_time
 async def test_a_response_releases_a_waiting_batch_although_its_other_partition_has_none(cluster):
     cluster.leaders = [1, 1]
-    async with Producer(ADDRESS, linger_ms=0) as producer:
+    async with Producer(ADDRESS, linger_ms=0, acks=1) as producer:  # this has one batch in flight
         await warm_up(producer, cluster)
         cluster.delays_s["Produce"] = 0.2
 

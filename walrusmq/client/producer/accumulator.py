@@ -1,7 +1,6 @@
 """A producer's undelivered records: records in batches, batches in queues. No I/O and no clock.
 
-Each partition has one batch in flight at a time. This keeps its records in order across retries, and lets batches grow
-while the broker is busy.
+A partition's next batch grows while an earlier one is in flight. ``pipeline`` says when it needn't wait for the answer.
 
 The `Producer` adds records, and the `Sender` removes batches. To *place* a record is to choose its partition, which has
 to wait until the topic's metadata is known. An *identity* is an idempotent producer's id and epoch.
@@ -17,12 +16,19 @@ from collections.abc import Callable, Mapping
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Fields, one_by_one, size_of
 from walrusmq.client.errors import ClientError, TransactionAborted
 from walrusmq.client.metadata import NO_TOPIC_ID
-from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Batch, Delivery, Losses, PartitionQueue, ProducerIdentity
+from walrusmq.client.producer.batch import (
+    ANONYMOUS,
+    CLOSED,
+    MAX_SEQUENCE,
+    Batch,
+    Delivery,
+    Losses,
+    PartitionQueue,
+    ProducerIdentity,
+)
 from walrusmq.client.producer.partitioner import HASHES, hash_ahead, partition_for
 from walrusmq.runtime.text.plurals import counted
 
-MAX_SEQUENCE = 2**31 - 1
-"""Sequence numbers wrap to 0 after this."""
 STALL_S = 1.0
 """A partition has stalled if one of its batches has waited this long."""
 
@@ -53,7 +59,7 @@ class TopicQueue:
 
     def batches(self) -> list[Batch]:
         """All batches that aren't done."""
-        found = [batch for queue in self.partitions for batch in (queue.in_flight, *queue.batches)]
+        found = [batch for queue in self.partitions for batch in (*queue.in_flight, *queue.batches)]
         return [batch for batch in (*found, self.waiting) if batch is not None]
 
 
@@ -107,6 +113,8 @@ class Accumulator:
         self.unfinished: dict[Batch, None] = {}
         self.ready: OrderedDict[PartitionQueue, None] = OrderedDict()
         """Queues with something to send and nothing in flight, the longest waiting first."""
+        self.trailing: dict[PartitionQueue, None] = {}
+        """Queues that may have something to send behind a batch in flight."""
         self.unplaced: dict[str, Batch] = {}
         """The records that wait until their topic's partitions are known."""
         self.topics: dict[str, TopicQueue] = {}
@@ -269,8 +277,7 @@ class Accumulator:
                 batch.limit_bytes = CLOSED
             batch = self._begin_batch(queues, queue, max(self._batch_bytes, size_bytes))
             queue.batches.append(batch)
-            if queue.in_flight is None:
-                self.ready[queue] = None
+            (self.trailing if queue.in_flight else self.ready)[queue] = None
 
         if key is None and partition is None:
             queues.sticky = batch
@@ -284,7 +291,7 @@ class Accumulator:
         if not all(map(self._is_moving, choices)):
             better = list(filter(self._is_moving, partitions)) or list(filter(self._is_available, partitions))
             choices = random.sample(better, min(2, len(better))) or choices
-        return min(choices, key=lambda queue: len(queue.batches) + (0 if queue.in_flight is None else 1))
+        return min(choices, key=lambda queue: len(queue.batches) + len(queue.in_flight))
 
     def _begin_batch(self, queues: TopicQueue, queue: PartitionQueue, limit_bytes: int) -> Batch:
         queues.used_at = self._now()
@@ -342,13 +349,18 @@ class Accumulator:
         queue.batches.clear()
         queue.topic_id = topic_id
         queue.end_offset = 0
-        first = batches[0] if batches and queue.partition < count else None
-        if first is not None and first.packed is not None and (first.may_be_stored or not first.found_no_topic):
-            queue.batches.append(batches.pop(0))
-        else:
+        queue.round_trip_s = None
+
+        kept_count = 0
+        for number, batch in enumerate(batches if queue.partition < count else (), 1):
+            if batch.packed is not None and (batch.may_be_stored or not batch.found_no_topic):
+                kept_count = number
+
+        queue.batches += batches[:kept_count]
+        if not kept_count:
             self.ready.pop(queue, None)
             self.reset_sequences(queue)
-        return batches
+        return batches[kept_count:]
 
     def _place_records(self, batch: Batch, count: int) -> None:
         topic = batch.queue.topic
@@ -389,17 +401,21 @@ class Accumulator:
         queue.identity = None
 
     def pop_batch(self, queue: PartitionQueue) -> Batch:
-        """Take the next batch of a ready queue, to send it."""
+        """Take the next batch of a ready or a trailing queue, to send it."""
         self._end_run()
-        del self.ready[queue]
-        batch = queue.in_flight = queue.batches.popleft()
+        self.ready.pop(queue, None)
+        batch = queue.batches.popleft()
         batch.limit_bytes = CLOSED
+
+        queue.in_flight.append(batch)
+        if queue.batches:
+            self.trailing[queue] = None
         return batch
 
     def put_back(self, batch: Batch) -> None:
-        """Requeue a batch ahead of all later ones."""
+        """Requeue the only batch in flight, ahead of all later ones."""
         queue = batch.queue
-        queue.in_flight = None
+        queue.in_flight.remove(batch)
         batch.attempts += 1
         queue.batches.appendleft(batch)
         self.ready[queue] = None
@@ -429,7 +445,10 @@ class Accumulator:
     def succeed(self, batch: Batch, base_offset: int, log_append_time: int) -> None:
         """Finish a batch that the broker has stored, and advance its partition's sequence number."""
         queue = batch.queue
-        queue.sequence = (queue.sequence + batch.count) & MAX_SEQUENCE
+        if batch.identity is queue.identity:
+            queue.sequence = (batch.sequence + batch.count) & MAX_SEQUENCE
+        else:  # it had trailed a batch that has failed, so the broker may not know the present identity
+            queue.round_trip_s = None
         if base_offset >= 0:
             queue.end_offset = base_offset + batch.count
         self._finish(batch)
@@ -469,7 +488,7 @@ class Accumulator:
             self._report(count, "", error)
         for batch in self.unfinished:
             self.losses.fail(batch, error)
-        for collection in (self.unfinished, self.ready, self.unplaced, self.topics):
+        for collection in (self.unfinished, self.ready, self.trailing, self.unplaced, self.topics):
             collection.clear()
         self._reserved_bytes = self.allowance_bytes = 0
 
@@ -496,6 +515,6 @@ class Accumulator:
     def _finish(self, batch: Batch) -> None:
         self._release(batch)
         queue = batch.queue
-        queue.in_flight = None
+        queue.in_flight.remove(batch)
         if queue.batches:
-            self.ready[queue] = None
+            (self.trailing if queue.in_flight else self.ready)[queue] = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.client.encoding import Unsent, encode_batch, one_by_one, size_of, timestamps_of
@@ -14,8 +15,11 @@ from walrusmq.protocol.records.compression import Codec
 
 if TYPE_CHECKING:
     from walrusmq.client.enqueued import Enqueued, Span
+    from walrusmq.client.producer.pipeline import Answer
 
 CLOSED = -1
+MAX_SEQUENCE = 2**31 - 1
+"""Sequence numbers wrap to 0 after this."""
 MAX_FAILURES = 1000
 """How many failed batches are remembered until the next flush. The records of further ones are only counted."""
 
@@ -155,7 +159,19 @@ ANONYMOUS = ProducerIdentity(-1, -1)
 class PartitionQueue:
     """The batches of one partition, in order. The last one may still grow."""
 
-    __slots__ = ("batches", "end_offset", "identity", "in_flight", "partition", "sequence", "topic", "topic_id")
+    __slots__ = (
+        "batches",
+        "connection",
+        "end_offset",
+        "identity",
+        "in_flight",
+        "partition",
+        "round_trip_s",
+        "sequence",
+        "stored_at",
+        "topic",
+        "topic_id",
+    )
 
     def __init__(self, topic: str, partition: int, topic_id: bytes = b"") -> None:
         self.topic = topic
@@ -164,15 +180,29 @@ class PartitionQueue:
         """The offset after the last record that this producer stored here."""
         self.partition = partition
         self.batches: deque[Batch] = deque()
-        self.in_flight: Batch | None = None
+        self.in_flight: list[Batch] = []
+        """The batches that were sent, oldest first. One that waits for its retry counts too."""
+        self.connection: object = None
+        """Where they were sent."""
+        self.round_trip_s: float | None = None
+        """How long the last attempt took. None unless it has succeeded, with the present identity."""
+        self.stored_at = 0.0
+        """When that attempt ended."""
         self.identity: ProducerIdentity | None = None
         self.sequence = 0
-        """The next record's sequence number. The broker uses it to detect gaps and duplicates."""
+        """The sequence number after the last stored record. The broker uses it to detect gaps and duplicates."""
 
     @property
     def oldest(self) -> Batch | None:
-        """The batch that is in flight, or else the next one to be sent."""
-        return self.in_flight or (self.batches[0] if self.batches else None)
+        """The first batch in flight, or else the next one to be sent."""
+        batches = self.in_flight or self.batches
+        return batches[0] if batches else None
+
+    def begin_identity(self, identity: ProducerIdentity) -> None:
+        """Start again at sequence number 0."""
+        self.identity = identity
+        self.sequence = 0
+        self.round_trip_s = None
 
     def __repr__(self) -> str:
         return f"{self.topic}-{self.partition}" if self.partition >= 0 else repr(self.topic)
@@ -182,15 +212,18 @@ class Batch:
     """Records for one partition, or for partition -1 while they wait until their topic's partitions are known."""
 
     __slots__ = (
+        "answer",
         "attempts",
         "base_offset",
         "chosen",
         "count",
         "deadline",
         "error",
+        "identity",
         "is_done",
         "limit_bytes",
         "losses",
+        "may_be_overtaken",
         "may_be_stored",
         "may_create",
         "moved",
@@ -200,6 +233,8 @@ class Batch:
         "readers",
         "records",
         "seen",
+        "sent_at",
+        "sequence",
         "size_bytes",
         "span",
         "timestamps",
@@ -238,9 +273,17 @@ class Batch:
         self.attempts = 0
         self.problem: ClientError | None = None
         """Why the last attempt failed."""
+        self.sent_at = 0.0
+        self.answer: Answer | None = None
+        """The outcome of the attempt in flight, while it waits for those of the partition's other batches."""
         self.packed: bytearray | None = None
+        self.identity: ProducerIdentity | None = None
+        self.sequence = 0
+        """The identity and the first sequence number in `packed`."""
         self.may_be_stored = False
         """Whether an attempt ended without an answer, so that the broker may have the records."""
+        self.may_be_overtaken = False
+        """Whether the broker may have a later batch. Only the sequence numbers of `identity` then keep the order."""
 
         self.base_offset = -1
         self.timestamps: list[int] = []
@@ -254,8 +297,12 @@ class Batch:
     def encode(self, codec: Codec) -> bytearray:
         """Encode the batch, identically on each retry so that the broker detects duplicates. Raises CodecMissing."""
         if self.packed is None:
-            identity = self.queue.identity or ANONYMOUS
-            sequence = self.queue.sequence if identity is not ANONYMOUS else -1
+            queue = self.queue
+            self.identity = queue.identity
+            identity = queue.identity or ANONYMOUS
+            earlier = takewhile(lambda batch: batch is not self, queue.in_flight)
+            self.sequence = (queue.sequence + sum(batch.count for batch in earlier)) & MAX_SEQUENCE
+            sequence = self.sequence if identity is not ANONYMOUS else -1
             self.packed = encode_batch(
                 self.records, codec, identity.producer_id, identity.epoch, sequence, identity.attributes
             )
@@ -286,6 +333,8 @@ class Batch:
 
         for group in groups:
             part = Batch(self.queue, self.deadline, CLOSED)
+            part.identity = self.identity
+            part.may_be_overtaken = self.may_be_overtaken
             part.may_be_stored = self.may_be_stored
             part.may_create = False
             for index in group:

@@ -100,8 +100,7 @@ class Routes:
         elif queue.identity is None:
             if self._accumulator.identity is None:
                 return Ask.IDENTITY
-            queue.identity = self._accumulator.identity
-            queue.sequence = 0
+            queue.begin_identity(self._accumulator.identity)
 
         leader = self._leader(queue)
         if leader is None:
@@ -122,8 +121,7 @@ class Routes:
         if self._leader(queue) is None:
             return Ask.LEADERS
         if queue.identity is not requests.identity:
-            queue.identity = requests.identity
-            queue.sequence = 0
+            queue.begin_identity(requests.identity)
         transaction.is_known = True
         if requests.names_partitions and (queue.topic, queue.partition) not in transaction.partitions:
             return Ask.TRANSACTION
