@@ -264,7 +264,7 @@ class ClientThread(LoopThread):
             raise Closed(FORKED)
         if threading.get_ident() == self.ident:
             raise ClientError(
-                "a delivery callback or a serializer can't wait for its own client, since it runs in the client's"
+                "a delivery callback or a deserializer can't wait for its own client, since it runs in the client's"
                 " thread: hand the work to another thread, for example through a queue"
             )
 
