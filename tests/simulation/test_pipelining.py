@@ -33,17 +33,19 @@ async def create_distant_topic(world, **configs):
     return [machine.node.bootstrap_servers for machine in world.machines]
 
 
-@pytest.mark.parametrize(("acks", "round_trips"), [("all", 20), (1, 100)])
+@pytest.mark.parametrize(("acks", "in_flight"), [("all", 5), (1, 1)])
 @in_virtual_time
-async def test_five_full_batches_share_a_round_trip_if_the_producer_is_idempotent(world, acks, round_trips):
+async def test_five_full_batches_share_a_round_trip_if_the_producer_is_idempotent(world, acks, in_flight):
     async with Producer(await create_distant_topic(world), batch_bytes=1000, acks=acks) as producer:
         await producer.send(TOPIC, b"first")
-        began_s = world.now_s
+        stored_s = []
         for _ in range(100):
-            await producer.enqueue(TOPIC, bytes(900))
-        await producer.flush()
+            delivery = await producer.enqueue(TOPIC, bytes(900))
+            delivery.add_done_callback(lambda _: stored_s.append(world.now_s))
 
-    assert (world.now_s - began_s) / ROUND_TRIP_S == pytest.approx(round_trips, rel=0.3)  # the disk takes time too
+    shared = [sum(first_s <= other_s < first_s + ROUND_TRIP_S for other_s in stored_s) for first_s in stored_s]
+    assert max(shared) == in_flight
+    assert stored_s[-1] - stored_s[0] < 2 * ROUND_TRIP_S * 100 / in_flight, "the disk takes less than the link"
 
 
 @in_virtual_time
