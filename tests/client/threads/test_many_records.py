@@ -242,6 +242,31 @@ def test_a_transaction_has_exactly_the_records_of_its_block(walrus):
     assert numbers_in(walrus) == [*range(100), *range(200, 400)]
 
 
+def test_a_loop_goes_back_as_soon_as_its_transaction_is_aborted(walrus):
+    fill(walrus)
+    walrus.create_topic("out", partitions=1)
+    aborted = set()
+    with (
+        blocking.Consumer(walrus.bootstrap_servers, "t", group="g", enable_auto_commit=False) as consumer,
+        blocking.Producer(walrus.bootstrap_servers, transactional_id="id") as producer,
+    ):
+        producer.begin_transaction(consumer)
+        for record in consumer:
+            producer.enqueue("out", record.value)
+            if record.offset % 100 == 49 and record.offset not in aborted:
+                aborted.add(record.offset)
+                producer.abort_transaction()
+                producer.begin_transaction(consumer)
+            elif record.offset % 100 == 99:
+                producer.commit_transaction()
+                if record.offset == 499:
+                    break
+                producer.begin_transaction(consumer)
+
+    assert numbers_in(walrus, "out") == list(range(500))
+    assert committed(walrus) == 500
+
+
 def test_ctrl_c_loses_no_record_whose_enqueue_has_returned(walrus, ctrl_c):
     def write():
         for number in numbers:
@@ -311,7 +336,12 @@ def test_a_commit_never_passes_an_input_whose_result_has_failed(walrus, how):
 
 
 def test_a_commit_waits_for_a_result_that_the_producers_thread_has_not_seen(walrus):
+    def hold_up(_):
+        is_held_up.set()
+        is_free.wait(PATIENCE_S)
+
     fill(walrus, 10)
+    is_held_up = threading.Event()
     is_free = threading.Event()
     with (
         blocking.Producer(walrus.bootstrap_servers) as producer,
@@ -319,9 +349,8 @@ def test_a_commit_waits_for_a_result_that_the_producers_thread_has_not_seen(walr
     ):
         producer.send("out", b"-1")
         with walrus.pause():
-            producer.enqueue("out", b"-1").add_done_callback(lambda _: is_free.wait(PATIENCE_S))
-            time.sleep(0.02)
-        eventually(lambda: len(walrus.records("out")) == 2)
+            producer.enqueue("out", b"-1").add_done_callback(hold_up)
+        assert is_held_up.wait(PATIENCE_S)
 
         result = producer.enqueue("out", consumer.getone().value)
         threading.Timer(0.2, is_free.set).start()
