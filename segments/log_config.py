@@ -70,6 +70,8 @@ class LogConfig:
     """The age at which sealed segments are removed. Negative means never, as when `cleanup.policy` lacks delete."""
     retention_bytes: int = -1
     """The size of a partition above which its oldest sealed segments are removed. Negative means no limit."""
+    is_mirror: bool = False
+    """Whether only ``walrusmq copy`` may append."""
     ages_by_timestamp: bool = False
     """Kafka's rule, for a strict test broker: the time of writing doesn't count for `retention_ms`."""
     compaction: Compaction | None = None
@@ -86,7 +88,7 @@ class LogConfig:
     is_stored: bool | None = None
     """Whether sealed segments are uploaded to the object store (tiered storage).
 
-    None if the topic asks for that, but this node has no object store configured.
+    None if nothing is uploaded, but stored segments stay: this node has no store, or the topic has paused its uploads.
     """
     local_retention_ms: int = -2
     local_retention_bytes: int = -2
