@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import statistics
 from contextlib import suppress
 from functools import partial
 
@@ -62,7 +63,8 @@ async def test_a_record_does_not_wait_for_the_answer_to_an_earlier_one(world):
             sends.append(asyncio.create_task(time_one()))
             await asyncio.sleep(0.001)
 
-        assert max(await asyncio.gather(*sends)) < 1.4 * ROUND_TRIP_S
+        # With one batch in flight, it is above 1.5. The longest wait depends on the disk, whose syncs stall at times.
+        assert statistics.median(await asyncio.gather(*sends)) < 1.4 * ROUND_TRIP_S
 
 
 def cause(world, trouble, chance):

@@ -12,11 +12,7 @@ its fate is decided. The broker recognizes those that it has stored.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import NamedTuple
-
-from walrusmq.client.errors import ClientError
-from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Batch, PartitionQueue
+from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Answer, Batch, PartitionQueue
 
 MAX_BATCHES_IN_FLIGHT = 5
 """A broker remembers this many batches of a producer in each partition."""
@@ -24,16 +20,6 @@ MAX_IDLE_S = 60.0
 """After a longer pause, one batch goes alone, since the broker may have forgotten the producer."""
 MIN_GAP_S = 0.005
 """A batch that isn't full trails no sooner than this. So a near broker gets batches as large as with one in flight."""
-
-
-class Answer(NamedTuple):
-    """What an attempt has shown about a batch."""
-
-    settle: Callable[[], None]
-    """Finishes, splits or retries the batch. It is only called for a head."""
-    error: ClientError | None = None
-    is_doubtful: bool = False
-    """Whether the broker may have stored the batch in spite of the error."""
 
 
 def find_trailing_time(queue: PartitionQueue, linger_s: float) -> float | None:
