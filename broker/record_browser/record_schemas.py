@@ -20,9 +20,10 @@ from walrusmq.client.registry.registry import RegistryError, SchemaRegistry, Sch
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Pace
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.framing import Framed, unframe
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
+from walrusmq.schemas.schema import Schema
 
 MAX_LOOKUPS = 100
 """The limit on schema lookups for one page. Keys and values each have their own count."""

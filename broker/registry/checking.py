@@ -9,7 +9,7 @@ from walrusmq.broker.registry.content import Content
 from walrusmq.broker.registry.names import split
 from walrusmq.broker.registry.parsing import source_of
 from walrusmq.broker.registry.shard import Version
-from walrusmq.schemas.schema import Problem
+from walrusmq.schemas.errors import Problem
 from walrusmq.schemas.sources import Source, Sources
 
 MAX_PROBLEMS = 20

@@ -15,9 +15,9 @@ from walrusmq.broker.registry.worker_process import WorkerLost, WorkerNotStarted
 from walrusmq.protocol.errors import NotCoordinator
 from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.work.background import Background
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.limits import MAX_DEPTH
-from walrusmq.schemas.schema import InvalidSchema
 from walrusmq.schemas.sources import Source, Sources
 
 logger = logging.getLogger("walrusmq.registry")

@@ -24,8 +24,8 @@ from fastavro.read import SchemaResolutionError
 from support.avro_schemas import PRICE, array, enum, field, logical, parse, record
 
 from walrusmq.schemas.avro import AvroSchema
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
 
 CHAIN = record(field("next", ["null", "Tide"]))
 

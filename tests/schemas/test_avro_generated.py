@@ -18,8 +18,8 @@ from support.seeds import seeds
 from walrusmq.schemas.avro import AvroSchema, generating
 from walrusmq.schemas.avro import schema as avro_schema
 from walrusmq.schemas.building import Builder
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.limits import MAX_DEPTH, Budget
-from walrusmq.schemas.schema import DoesNotFit
 
 SCHEMAS = 60
 

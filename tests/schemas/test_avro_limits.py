@@ -13,8 +13,9 @@ from support.avro_schemas import PRICE, array, enum, field, fixed, logical, mapp
 from walrusmq.schemas.avro import AvroSchema
 from walrusmq.schemas.avro.logical import MAX_PRECISION
 from walrusmq.schemas.avro.parser import MAX_NAME_CHARACTERS
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.limits import MAX_DEPTH
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, InvalidSchema
+from walrusmq.schemas.schema import FieldForm, FieldKind
 
 NINE = tuple("ABCDEFGHI")
 MILLIS = logical("timestamp-millis", "long")

@@ -14,8 +14,8 @@ import pydantic
 import pytest
 
 from walrusmq.schemas.building import Builder
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.objects import Fields, taken_apart
-from walrusmq.schemas.schema import DoesNotFit
 
 DAY = date(2030, 1, 31)
 SOME_UUID = UUID(int=1)

@@ -29,8 +29,8 @@ from support.json_schemas import (
 from support.releases.interpreted_schemas import outcome
 from support.seeds import seeds
 
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.json_schema import JsonSchema, patterns
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
 
 SEEDS = 250
 

@@ -21,10 +21,11 @@ from support.json_schemas import (
     parse,
 )
 
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.json_schema import patterns
 from walrusmq.schemas.json_schema.linker import MAX_ADDRESS_CHARACTERS
 from walrusmq.schemas.limits import MAX_DEPTH
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, InvalidSchema
+from walrusmq.schemas.schema import FieldForm, FieldKind
 
 DRAFT_6 = {"$schema": "http://json-schema.org/draft-06/schema#"}
 NULL = {"type": "null"}

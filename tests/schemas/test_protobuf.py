@@ -11,8 +11,8 @@ from confluent_kafka.serialization import SerializationContext
 from google.protobuf import descriptor_pb2, struct_pb2
 from google.type import date_pb2
 
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
 
 TEXT = """\ufeffsyntax = "proto3"; package sea; // tides\r
 import "confluent/meta.proto"; import "google/type/date.proto"; option java_package = "a.b";

@@ -8,8 +8,8 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from support.seeds import seeds
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.schemas.schema import DoesNotFit
 
 EVENT = """syntax = "proto3"; message Event { map<string, string> labels = 1;
     message Paid { int32 paid = 1; } message Refunded { int32 refunded = 1; string why = 2; } }"""

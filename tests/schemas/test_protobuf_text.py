@@ -7,10 +7,10 @@ import re
 import pytest
 from google.protobuf import descriptor_pb2
 
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.protobuf import ProtobufSchema
 from walrusmq.schemas.protobuf.linker import MAX_NAME_LENGTH
 from walrusmq.schemas.protobuf.parser import MAX_NESTING, SCALARS
-from walrusmq.schemas.schema import InvalidSchema
 
 #: A registry looks schemas up by their stored text, so the layout of these may never change.
 STORED = {

@@ -10,8 +10,9 @@ from uuid import UUID
 import pytest
 from google.type import date_pb2
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind
+from walrusmq.schemas.schema import FieldForm, FieldKind
 
 IMPORTS = "".join(f'import "google/protobuf/{name}.proto";' for name in ("timestamp", "duration", "wrappers", "struct"))
 Tide = make_dataclass("Tide", ["a"])

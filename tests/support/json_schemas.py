@@ -2,8 +2,8 @@
 
 import json
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.json_schema import JsonSchema
-from walrusmq.schemas.schema import DoesNotFit
 
 TEXT, NUMBER, INTEGER = {"type": "string"}, {"type": "number"}, {"type": "integer"}
 ARRAY, OBJECT = {"type": "array"}, {"type": "object"}

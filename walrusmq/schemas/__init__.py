@@ -1,6 +1,6 @@
 """Avro, JSON Schema and Protobuf, as a schema registry and its clients need them. Nothing here does I/O.
 
-- ``schema`` is the interface that every format implements, with its errors.
+- ``schema`` is the interface that every format implements, and ``errors`` has what they raise.
 - ``framing`` is how a record names its schema.
 - ``formats`` finds a format's class by its name, and says what to install if a library is missing.
 - ``sources`` parses and compares schemas for the registry, with a cache.

@@ -7,10 +7,10 @@ from functools import cached_property
 from typing import Any, TypeVar
 
 from walrusmq.schemas.conversions import ClassMismatch, Conversions
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.hints import branches_of, fields_of, origin_of, signature_of
 from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.objects import is_model
-from walrusmq.schemas.schema import DoesNotFit
 
 
 class Builder:

@@ -21,12 +21,12 @@ from types import NoneType
 from typing import Any, Literal, NamedTuple, get_args, get_origin
 from uuid import UUID
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.hints import branches_of, fields_of, origin_of, positional_names
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.mismatch import Mismatch
 from walrusmq.schemas.objects import SCALARS, Fields, has_fields, is_model
-from walrusmq.schemas.schema import DoesNotFit
 
 STEPS_PER_MISMATCH = 4
 """A union's branch that doesn't fit costs more than a value that does, because of its error."""

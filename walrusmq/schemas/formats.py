@@ -6,7 +6,8 @@ from importlib import import_module
 from importlib.util import find_spec
 
 from walrusmq._extras import the_extra
-from walrusmq.schemas.schema import InvalidSchema, Schema
+from walrusmq.schemas.errors import InvalidSchema
+from walrusmq.schemas.schema import Schema
 
 # For each format: its module, its class, and the libraries that the module imports.
 _FORMATS = {

@@ -9,8 +9,8 @@ from functools import lru_cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.objects import MAX_CACHED_CLASSES, is_model
-from walrusmq.schemas.schema import DoesNotFit
 
 
 class Declared(NamedTuple):

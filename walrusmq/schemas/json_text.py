@@ -12,8 +12,8 @@ from decimal import Decimal
 from functools import cache
 from typing import Any
 
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.limits import MAX_DEPTH, MAX_SCHEMA_BYTES
-from walrusmq.schemas.schema import InvalidSchema
 
 MAX_SHOWN_CHARACTERS = 60
 """How much of a user's value an error repeats."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from itertools import islice
 
-from walrusmq.schemas.schema import Problem
+from walrusmq.schemas.errors import Problem
 
 MAX_SCHEMA_BYTES = 1024 * 1024
 """The size of one schema's text, in UTF-8."""

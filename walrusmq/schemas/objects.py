@@ -16,8 +16,8 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.limits import MAX_DEPTH
-from walrusmq.schemas.schema import DoesNotFit
 
 MAX_CACHED_CLASSES = 1024
 """Looking at a class is slow, so the results are cached."""

@@ -9,8 +9,9 @@ import hashlib
 from typing import Any, NamedTuple
 
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
+from walrusmq.schemas.errors import Problem
 from walrusmq.schemas.formats import schema_class
-from walrusmq.schemas.schema import Problem, Schema
+from walrusmq.schemas.schema import Schema
 
 MAX_CACHED_BYTES = 4 << 20
 """The limit on the cache, measured as the total size of the cached schemas' texts."""

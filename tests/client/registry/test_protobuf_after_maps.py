@@ -8,8 +8,8 @@ from support.clients.schema_registry import Rest
 
 from walrusmq import Consumer, Producer
 from walrusmq.client import SchemaDeserializer, SchemaSerializer
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.protobuf import ProtobufSchema
-from walrusmq.schemas.schema import DoesNotFit
 
 ONE_NESTED = 'syntax = "proto3"; message E { map<int32, int32> m = 1; message A { int32 a = 1; } }'
 TWO_NESTED = ONE_NESTED.removesuffix("}") + "message B { int32 b = 1; } }"

@@ -9,7 +9,7 @@ import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
 from walrusmq.client import Consumer, Producer, SchemaDeserializer, SchemaSerializer
-from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 
 OLD = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
 NEW = OLD | {"fields": [*OLD["fields"], {"name": "quantity", "type": "int", "default": 1}]}

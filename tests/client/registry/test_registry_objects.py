@@ -15,9 +15,9 @@ from walrusmq import blocking
 from walrusmq.client import SchemaDeserializer, SchemaSerializer, Unreadable
 from walrusmq.schemas import building
 from walrusmq.schemas.building import Builder
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.limits import Budget
-from walrusmq.schemas.schema import DoesNotFit
 
 
 class State(Enum):

@@ -22,8 +22,8 @@ from walrusmq.client import (
 )
 from walrusmq.client.registry.serializers import UNKNOWN_FOR_S
 from walrusmq.runtime.timing import clocks
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.framing import frame
-from walrusmq.schemas.schema import DoesNotFit
 
 INT, DOWN = (200, {"schema": '"int"'}), (503, {"error_code": 50301, "message": "no leader"})
 

@@ -11,7 +11,7 @@ from support.avro_schemas import array, enum, field, fixed, mapping, record
 
 from walrusmq.client.registry import schema_files
 from walrusmq.client.registry.schema_files import avro_schema_from, parse_file, read_schema, schema_from
-from walrusmq.schemas.schema import InvalidSchema
+from walrusmq.schemas.errors import InvalidSchema
 
 
 def test_avro_may_have_comments(tmp_path):

@@ -231,8 +231,8 @@ async def needed_registry(bootstrap: Servers) -> SchemaRegistry:
 @contextmanager
 def schema_errors() -> Iterator[None]:
     """Report an invalid schema, or a library that is missing, without a traceback."""
+    from walrusmq.schemas.errors import InvalidSchema
     from walrusmq.schemas.formats import MissingExtra
-    from walrusmq.schemas.schema import InvalidSchema
 
     try:
         yield

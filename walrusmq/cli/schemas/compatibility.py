@@ -8,8 +8,9 @@ from walrusmq.client.registry.imports import Imports, NotRegistered, parsed
 from walrusmq.client.registry.registry import NO_SUBJECT, RegistryError, SchemaRegistry
 from walrusmq.client.registry.schema_files import SchemaFile
 from walrusmq.schemas.avro.logical_changes import RULE
+from walrusmq.schemas.errors import InvalidSchema, Problem
 from walrusmq.schemas.formats import MissingExtra, schema_class
-from walrusmq.schemas.schema import InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import Schema
 
 
 class Check:

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 
 from walrusmq.client.registry.registry import Reference, Registered, RegistryError, SchemaRegistry, SchemaText
 from walrusmq.client.registry.schema_files import SchemaFile
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.formats import schema_class
-from walrusmq.schemas.schema import InvalidSchema, Schema
+from walrusmq.schemas.schema import Schema
 
 MAX_REFERENCES = 200
 """The limit on one schema's direct and indirect references. It also stops circular references."""

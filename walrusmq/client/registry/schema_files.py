@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from walrusmq.runtime.text.saved_text import UnreadableText, read_text
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.json_text import without_comments
-from walrusmq.schemas.schema import InvalidSchema, Schema
+from walrusmq.schemas.schema import Schema
 
 MAX_FILES = 200
 TYPES = {".avsc": "AVRO", ".proto": "PROTOBUF"}

@@ -18,10 +18,11 @@ from walrusmq.client.registry.schema_files import SchemaFile, avro_schema_from, 
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing import clocks
 from walrusmq.schemas.building import Builder
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema
 from walrusmq.schemas.formats import require
 from walrusmq.schemas.framing import frame, unframe
 from walrusmq.schemas.objects import has_fields
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, InvalidSchema, Schema
+from walrusmq.schemas.schema import FieldForm, Schema
 
 MAX_LOADED_SCHEMAS = 10_000
 """The size of a deserializer's cache. It is large enough that no schema is evicted between its loading and its use."""

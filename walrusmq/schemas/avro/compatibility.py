@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from walrusmq.schemas.avro.model import NO_DEFAULT, Field, Type
+from walrusmq.schemas.errors import Problem
 from walrusmq.schemas.limits import Budget
-from walrusmq.schemas.schema import Problem
 
 _NEW_FIELD = "Keep the type, or add a field of another name with a default."
 _PROMOTIONS = {

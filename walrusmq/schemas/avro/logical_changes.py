@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from walrusmq.schemas.avro.compatibility import Comparison, is_promoted
 from walrusmq.schemas.avro.logical import declared_type
 from walrusmq.schemas.avro.model import Type
-from walrusmq.schemas.schema import Problem
+from walrusmq.schemas.errors import Problem
 
 RULE = "LOGICAL_TYPE_CHANGE"
 BREAKING_RULE = "BREAKING_LOGICAL_TYPE_CHANGE"

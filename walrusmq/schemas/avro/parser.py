@@ -11,10 +11,10 @@ from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.encoder import Encoder
 from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type
 from walrusmq.schemas.avro.values import Form
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.mismatch import Mismatch
-from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_CHARACTERS = 1000
 """The limit on a name's length. Every full name repeats its namespace, so a long namespace could use much memory."""

@@ -7,7 +7,7 @@ from typing import Any
 
 from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type
-from walrusmq.schemas.schema import InvalidSchema
+from walrusmq.schemas.errors import InvalidSchema
 
 
 class Printer:

@@ -20,10 +20,11 @@ from walrusmq.schemas.avro.unions import needs_names
 from walrusmq.schemas.avro.values import Form
 from walrusmq.schemas.building import Builder
 from walrusmq.schemas.conversions import PLAIN, ClassMismatch, Conversion
+from walrusmq.schemas.errors import DoesNotFit, Problem
 from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
 from walrusmq.schemas.mismatch import Mismatch
 from walrusmq.schemas.objects import is_object
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, Problem, Schema
+from walrusmq.schemas.schema import FieldForm, FieldKind, Schema
 
 _KINDS = {
     **dict.fromkeys(("string", "bytes", "fixed", "uuid"), FieldKind.TEXT),

@@ -17,11 +17,11 @@ from fractions import Fraction
 from itertools import islice
 from typing import Any
 
+from walrusmq.schemas.errors import Problem
 from walrusmq.schemas.json_schema.node import ANYTHING, NOTHING, Node
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.json_text import shown, step_to
 from walrusmq.schemas.limits import MAX_PROBLEMS, LimitExceeded
-from walrusmq.schemas.schema import Problem
 
 _Problems = Iterator[Problem]
 _Parts = Sequence[Node]

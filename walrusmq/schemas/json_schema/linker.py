@@ -14,12 +14,12 @@ from urllib.parse import unquote, urljoin
 
 from jsonschema_specifications import REGISTRY  # type: ignore[import-untyped]
 
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.json_schema import patterns
 from walrusmq.schemas.json_schema.node import ANYTHING, NOTHING, Node, identity
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget, LimitExceeded
-from walrusmq.schemas.schema import InvalidSchema
 
 MAX_ADDRESS_CHARACTERS = 2000
 """The longest allowed ``$id`` or ``$ref``."""

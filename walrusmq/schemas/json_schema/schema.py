@@ -9,6 +9,7 @@ from hashlib import sha256
 from typing import Any, Self
 
 from walrusmq.schemas import json_text
+from walrusmq.schemas.errors import DoesNotFit, InvalidSchema, Problem
 from walrusmq.schemas.json_schema.compatibility import Comparison
 from walrusmq.schemas.json_schema.linker import Document, link
 from walrusmq.schemas.json_schema.node import Node
@@ -16,7 +17,7 @@ from walrusmq.schemas.json_schema.nulls import drop_refused_nulls
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.limits import MAX_DEPTH, MAX_STEPS, LimitExceeded, first_problems
 from walrusmq.schemas.objects import is_object, taken_apart
-from walrusmq.schemas.schema import DoesNotFit, FieldForm, FieldKind, InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import FieldForm, FieldKind, Schema
 
 _KINDS = {
     "string": FieldKind.TEXT,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from walrusmq.schemas.errors import Problem
 from walrusmq.schemas.protobuf.linker import messages_of
 from walrusmq.schemas.protobuf.parser import Field
 from walrusmq.schemas.protobuf.printer import type_of
-from walrusmq.schemas.schema import Problem
 
 _ALIKE = (
     {Field.TYPE_INT32, Field.TYPE_INT64, Field.TYPE_UINT32, Field.TYPE_UINT64, Field.TYPE_BOOL, Field.TYPE_ENUM},

@@ -10,8 +10,8 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.protobuf.parser import KEYWORDS, Field, Option, Parser
-from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_LENGTH = 511
 """The limit on a package's name, and on a message's fully qualified name."""

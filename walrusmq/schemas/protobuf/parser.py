@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, text_encoding, text_format
 
-from walrusmq.schemas.schema import InvalidSchema
+from walrusmq.schemas.errors import InvalidSchema
 
 Field = descriptor_pb2.FieldDescriptorProto
 MAX_NESTING = 31  # as in protoc

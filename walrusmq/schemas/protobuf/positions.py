@@ -14,9 +14,9 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.protobuf.linker import messages_of
 from walrusmq.schemas.protobuf.parser import Field, entry_name
-from walrusmq.schemas.schema import DoesNotFit
 
 
 class Positions:

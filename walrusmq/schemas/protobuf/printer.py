@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 from google.protobuf import text_encoding, text_format
 
+from walrusmq.schemas.errors import InvalidSchema
 from walrusmq.schemas.protobuf.linker import Names, usual_json_name, with_extensions
 from walrusmq.schemas.protobuf.parser import MAX_ENUM_NUMBER, MAX_FIELD_NUMBER, Field, entry_name
-from walrusmq.schemas.schema import InvalidSchema
 
 
 def type_of(field: Any) -> str:

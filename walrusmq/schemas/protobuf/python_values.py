@@ -10,10 +10,10 @@ from typing import Any
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
+from walrusmq.schemas.errors import DoesNotFit
 from walrusmq.schemas.json_text import step_to
 from walrusmq.schemas.limits import MAX_DEPTH
 from walrusmq.schemas.objects import Fields, as_text, is_object, symbol_of, taken_apart
-from walrusmq.schemas.schema import DoesNotFit
 
 _BUILT_IN = "google.protobuf."
 

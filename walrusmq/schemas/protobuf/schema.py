@@ -17,6 +17,7 @@ from google.protobuf import descriptor_pb2, json_format, message_factory
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from walrusmq.schemas.building import Builder
+from walrusmq.schemas.errors import AmbiguousMessage, DoesNotFit, InvalidSchema, Problem
 from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
 from walrusmq.schemas.objects import MAX_CACHED_CLASSES, is_object
 from walrusmq.schemas.protobuf import compatibility
@@ -25,7 +26,7 @@ from walrusmq.schemas.protobuf.parser import Parser
 from walrusmq.schemas.protobuf.positions import Positions
 from walrusmq.schemas.protobuf.printer import Printer
 from walrusmq.schemas.protobuf.python_values import fields_of, with_objects_as_json
-from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, FieldForm, FieldKind, InvalidSchema, Problem, Schema
+from walrusmq.schemas.schema import FieldForm, FieldKind, Schema
 
 _OWN_NAME = "default"
 _META_FILE = "confluent/meta.proto"

@@ -196,7 +196,7 @@ def no_group(name: str, known: Mapping[str, object]) -> LookupError:
 
 async def _decoded(records: list[Record], url: str) -> list[Record[Any, Any]]:
     from walrusmq.client import SchemaDeserializer
-    from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit
+    from walrusmq.schemas.errors import AmbiguousMessage, DoesNotFit
 
     deserializer = SchemaDeserializer(url)
 
