@@ -42,6 +42,8 @@ class FieldForm(NamedTuple):
     """What the text should spell, if the schema names that without enforcing it, as JSON Schema's ``format`` does."""
     needs_text: bool = False
     """Whether such a field is required, so that an empty cell can only be empty text."""
+    is_single: bool = False
+    """Whether its only kind of FLOAT has 32 bits."""
 
 
 class Schema(ABC):

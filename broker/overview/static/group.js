@@ -25,7 +25,7 @@ const memberTable = isShared => new Table([
   { head: "host", kind: "wide", cell: member => member.host },
   { head: "member id", kind: "wide quiet", cell: member => isolated(member.instance ?? member.id) },
   { head: "partitions", kind: "names", cell: ({ partitions }) => Object.entries(partitions).map(([topic, indexes]) => `${topic} ${ranges(indexes)}`).join("; ") || quiet("none") },
-  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => lagText(member.rows.map(row => row.lag ?? null)) }],
+  ...isShared ? [] : [{ head: "lag", kind: "figure", cell: member => member.rows.length ? lagText(member.rows.map(row => row.lag ?? null)) : "0" }],
 ], { key: member => member.id })
 
 const partitionTable = isShared => new Table([

@@ -11,8 +11,8 @@ const TOPICS_NAMED = 3
 
 const allGroups = () => [...cluster.groups].map(([name, group]) => ({ name, group, lag: lagOf(group) })).sort((a, b) => a.name.localeCompare(b.name))
 
-/** The sum of some partitions' lags. */
-export const lagText = lags => bounded(totalLag(lags), lags.includes(null))
+/** The sum of some partitions' lags. Without any, nothing says which topics the group reads. */
+export const lagText = lags => bounded(totalLag(lags), !lags.length || lags.includes(null))
 
 function whyNoGroups() {
   if (cluster.mayLackGroups || !cluster.hasController) return "Which groups there are can't be known now, since some nodes don't answer."

@@ -178,6 +178,7 @@ $ copy t --to 127.0.0.1:19099 --check
 | GROUP    STATE   LAG  READERS ON THE SOURCE
 | billing  behind  0    -
 |
+| note: shop at 127.0.0.1 has lately written to t, and is still connected to the source
 | difference: t isn't copied yet
 | difference: group billing isn't up to date: t-0 isn't copied yet
 | don't switch yet: 2 differences
@@ -192,6 +193,7 @@ $ copy t --to 127.0.0.1:19099 --verify
 | GROUP    STATE     LAG  READERS ON THE SOURCE
 | billing  can move  0    -
 |
+| note: shop at 127.0.0.1 has lately written to t, and is still connected to the source
 | you can switch now
 = after 2 s
 >>> _ = await member("billing", "t", client_id="biller"); till = await transaction("till", ("t", 1)); later(1, lambda: send("t", "e"))
@@ -208,7 +210,7 @@ $ copy t --to 127.0.0.1:19099 --check
 | don't switch yet: 3 differences
 = exit 1 after 2 s
 $ copy t --to 127.0.0.1:19099 --check --json
-| {"is_ready": false, "topics": [{"topic": "t", "state": "copied", "lag": 2, "open_transactions": ["till"], "writers": [], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1"]}], "groups": [{"group": "billing", "has_moved": false, "lag": 0, "readers": ["biller at 127.0.0.1"], "differences": ["it still has members on the source. Stop them, and run this again"]}], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1", "group billing isn't up to date: it still has members on the source. Stop them, and run this again"], "notes": []}
+| {"is_ready": false, "topics": [{"topic": "t", "state": "copied", "lag": 2, "open_transactions": ["till"], "writers": [], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1"]}], "groups": [{"group": "billing", "has_moved": false, "lag": 0, "readers": ["biller at 127.0.0.1"], "differences": ["it still has members on the source. Stop them, and run this again"]}], "differences": ["t lacks 2 offsets on the target", "an open transaction holds back the rest of t-1, from offset 1", "group billing isn't up to date: it still has members on the source. Stop them, and run this again"], "notes": ["shop at 127.0.0.1, till at 127.0.0.1 has lately written to t, and is still connected to the source"]}
 = exit 1 after 2 s
 $ copy --to 127.0.0.1:19099 --check -g billing
 | GROUP    STATE          LAG  READERS ON THE SOURCE

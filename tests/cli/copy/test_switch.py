@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import sys
 import threading
 from contextlib import contextmanager
 
 import pytest
+from support.processes.broker_process import free_address
 from support.processes.copying import commit, committed, fill_with_gaps, killed_at
-from support.waiting import eventually
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer, ShareConsumer
+from walrusmq.cli import main
 from walrusmq.cli.copy import sides
 from walrusmq.cli.copy.sides import Side
 from walrusmq.client import TopicPartition
@@ -221,6 +225,56 @@ def test_a_mirror_is_promoted_without_its_source_only_when_told(source, target, 
     assert copier("t", "--promote", "--yes")[0] == 0
     assert target.send("t", "c").offset == 2
     follower.kill()
+
+
+def test_the_mirrors_of_another_source_are_not_promoted_without_it(source, target, copier, monkeypatch, capsys):
+    monkeypatch.setattr(sides, "TIMEOUT_MS", 300)
+    send(source, "ab")
+    copier.follow("t")
+
+    assert (
+        main(["copy", "--all", "--from", free_address(), "--to", target.bootstrap_servers, "--promote", "--yes"]) == 1
+    )
+    assert f"t is a mirror of {source.bootstrap_servers}" in capsys.readouterr().err
+
+    send(source, "c")
+    eventually(lambda: values(target) == "abc")
+
+
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such signals")
+def test_only_ctrl_c_promotes_and_a_follower_that_was_told_to_stop_can_go_on(source, target, copier, name):
+    send(source, "ab")
+    follower = copier.follow("t")
+    follower.process.send_signal(signal.Signals[name])
+    assert follower.process.wait(PROCESS_PATIENCE_S) == 128 + signal.Signals[name]
+
+    send(source, "c")
+    copier.follow("t")
+    eventually(lambda: values(target) == "abc")
+
+
+def test_a_check_names_a_producer_that_has_paused_but_is_still_connected(source, target, copier):
+    source.create_topic("t")
+    with Producer(source.bootstrap_servers, client_id="sensor") as producer:
+        producer.send("t", "a")
+        copier.follow("t")
+        assert "sensor at 127.0.0.1 has lately written to t" in copier("t", "--check")[1]
+
+    assert "sensor" not in copier("t", "--check")[1]
+
+
+def test_a_group_that_has_moved_is_no_difference_for_having_read_late_records(source, target, copier):
+    send(source, "ab")
+    assert copier("t", "--promote")[0] == 0
+    send(source, "LM")
+    commit(source.bootstrap_servers, "g", "t", 3)
+    send(target, "c")
+    copier("t", "--append-late")
+    commit(target.bootstrap_servers, "g", "t", 5)
+
+    code, said = copier("t", "--verify")
+    assert code == 0, said
 
 
 @pytest.mark.parametrize("options", [(), ("--renumber",)])

@@ -417,3 +417,14 @@ def test_a_share_group_that_gets_all_it_asked_for_is_not_warned(capsys: pytest.C
 
     assert main(words) == 0
     assert capsys.readouterr() == ("b\n", "")
+
+
+def test_a_stopped_group_that_has_never_committed_has_an_unknown_lag(broker: Broker, capsys) -> None:
+    said(capsys, "produce", "undone", "a", "b")
+    with Consumer(broker.bootstrap_servers, "undone", group="failing", enable_auto_commit=False) as consumer:
+        consumer.getone()
+
+    assert json.loads(said(capsys, "groups", "describe", "failing", "--json"))["lag"] is None
+    assert [
+        each["lag"] for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "failing"
+    ] == [None]

@@ -194,3 +194,21 @@ def test_a_thousands_mark_leaves_the_other_mark_to_decimals():
 
 def test_a_fraction_of_a_second_gets_no_leading_zeros():
     assert stored(TIME, "1230055", date_formats=["%H%M%S%f"]) == "12:30:05.500"
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "would_be"),
+    [
+        ("float", "1234567.89", "1234567.88"),
+        (["null", "float"], "16777217", "16777216"),
+        ("double", "9007199254740993", "9007199254740992"),
+        *(("float", cell, None) for cell in ("19.99", "16777216", "0.30000000000000004", "21.123456789", "1e30")),
+        *(("double", cell, None) for cell in ("1234567.89", "1e300", "9007199254740992")),
+        (["float", "long"], "16777217", None),
+    ],
+)
+def test_a_number_that_a_float_would_change_in_its_units_or_cents_gets_a_warning(kind, cell, would_be):
+    notes = []
+    stored(kind, cell, note=notes.append)
+
+    assert [f"would be stored as {would_be}" in str(note) for note in notes] == [True] * bool(would_be)

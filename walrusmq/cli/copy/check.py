@@ -7,6 +7,7 @@ from dataclasses import asdict
 
 import click
 
+from walrusmq.cli.copy import writers
 from walrusmq.cli.copy.groups import GroupReport
 from walrusmq.cli.copy.transfer import Transfer
 from walrusmq.cli.output.tables import show_table
@@ -24,6 +25,8 @@ async def check(transfer: Transfer, *, only_groups: bool, as_json: bool) -> bool
     if not only_groups:
         await transfer.wait_for_quiet()
     await transfer.inspect(only_groups=only_groups)
+    if not only_groups:
+        await _name_paused_writers(transfer)
 
     is_ready = not progress.differences or transfer.job.options.allows_differences
     groups = [transfer.groups.reports[name] for name in sorted(transfer.groups.reports)]
@@ -59,6 +62,17 @@ async def check(transfer: Transfer, *, only_groups: bool, as_json: bool) -> bool
         tell(f"difference: {line}")
     tell("you can switch now" if is_ready else f"don't switch yet: {counted(len(progress.differences), 'difference')}")
     return is_ready
+
+
+async def _name_paused_writers(transfer: Transfer) -> None:
+    """They are no difference, because a producer that has ended its work may stay connected."""
+    recent = await writers.recent_clients(transfer.job.source)
+    for report in transfer.reports:
+        if report.topic in recent and not report.writers:
+            who = first_few(sorted(recent[report.topic]), MAX_NAMED)
+            transfer.job.progress.notify(
+                f"{who} has lately written to {report.topic}, and is still connected to the source"
+            )
 
 
 def _state_of(group: GroupReport) -> str:

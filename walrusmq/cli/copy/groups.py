@@ -142,10 +142,13 @@ class Groups:
             group = changed[name]
             report = GroupReport(name, has_moved=name in used)
             wanted: Commits = {}
+            inexact = ""
             for where, (offset, text) in group.commits.items():
                 found, problem = translated[where, offset]
-                report.differences = report.differences or ([problem] if problem else [])
-                if found is not None:
+                if found is None:
+                    report.differences = report.differences or ([problem] if problem else [])
+                else:
+                    inexact = inexact or problem
                     wanted[where] = Commit(found, "" if group.kind == SHARE else text or MARK)
 
             report.differences += [group.problem] if group.problem else []
@@ -159,6 +162,8 @@ class Groups:
             except TakenOver as failure:
                 report.differences.append(failure.message)
 
+            if inexact and not report.has_moved:
+                report.differences.insert(0, inexact)
             self.reports[name] = report
             self._settled.pop(name, None)
             if not report.differences:

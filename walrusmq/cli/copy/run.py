@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from typing import NamedTuple
 
 import click
@@ -188,14 +189,17 @@ async def _find_schemas(job: Job, wishes: Wishes) -> registries.Schemas:
 
 
 async def _follow(transfer: Transfer) -> None:
-    """Follow until a stop signal. One that comes during the first pass, or a second one, stops at once."""
+    """Follow until Ctrl-C. One during the first pass, or a second one, stops at once.
+
+    So does any other signal. A lost terminal or a restarted container must not promote the mirrors.
+    """
     stop = asyncio.Event()
     following = Following(transfer)
     running = asyncio.create_task(following.run(stop))
     try:
         await shielded(running)
-    except asyncio.CancelledError:
-        if not following.has_passed:
+    except asyncio.CancelledError as cancelled:
+        if not following.has_passed or cancelled.args != (signal.SIGINT,):
             running.cancel()
             await asyncio.wait([running])
             raise

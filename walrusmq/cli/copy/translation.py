@@ -50,7 +50,7 @@ async def translate(job: Job, topic: TopicCopy, places: Collection[Place]) -> di
         if number not in copies or is_earlier(number, offset):
             return Translated(None, f"the target has no record that matches its offset in {where}")
         if earlier and earlier.may_skip_late_records(number, offset):
-            return Translated(None, f"it would skip the late records of {where}. Let it read them first")
+            return Translated(None, f"it would skip the late records of {where}. Let it read them on the source first")
 
         copy = copies[number]
         is_ahead = topic.usable(where, offset) > copy.position

@@ -26,12 +26,14 @@ async def promote(job: Job, selection: Selection, cause: Failed, *, is_confirmed
             topics[-1].adopt()
 
     topics = [topic for topic in topics if topic.stage is not Stage.PROMOTED or await topic.is_closed()]
+    fed = {topic.name: await mirrors.mirror_of(job, topic.name) for topic in topics}
+    topics = [topic for topic in topics if _has_this_source(job, topic.name, fed[topic.name])]
     if not topics:
         raise cause
 
     job.progress.say(cause.message)
     for topic in topics:
-        job.progress.notify(_missing_in_words(topic.name, await mirrors.mirror_of(job, topic.name)))
+        job.progress.notify(_missing_in_words(topic.name, fed[topic.name]))
     job.progress.notify("groups may read some records again. If the source returns, --append-late brings the rest")
     if not is_confirmed:
         confirm(f"Promote {counted(len(topics), 'topic')} without the source?")
@@ -45,6 +47,15 @@ async def promote(job: Job, selection: Selection, cause: Failed, *, is_confirmed
 
     await for_each(topics, promote_topic, len(topics))
     return sorted(topic.name for topic in topics)
+
+
+def _has_this_source(job: Job, name: str, mirror: Mirror | None) -> bool:
+    """A source that is down can only be known by its addresses. A mistyped one is down too."""
+    if mirror is None or not set(job.source.servers).isdisjoint(mirror.source.split(",")):
+        return True
+
+    job.progress.notify(f"{name} is a mirror of {printable(mirror.source)}. To promote it, give that address as --from")
+    return False
 
 
 def _missing_in_words(name: str, mirror: Mirror | None) -> str:

@@ -38,7 +38,8 @@ async def find(
                 writing.add(name)
 
     if grown:
-        writing = await _clients(source, next(iter(grown)).topic) or writing or {"an unknown producer"}
+        topic = next(iter(grown)).topic
+        writing = (await recent_clients(source, topic)).get(topic) or writing or {"an unknown producer"}
     return sorted(writing), sorted(holding or ({"an unknown transaction"} if held else ()))
 
 
@@ -59,12 +60,11 @@ async def _producers(source: Side, where: TopicPartition) -> list[ProducerState]
     return []
 
 
-async def _clients(source: Side, topic: str) -> set[str]:
-    """Only WalrusMQ lists its connections."""
+async def recent_clients(source: Side, topic: str | None = None) -> dict[str, set[str]]:
+    """For each topic, the connected clients that have lately written to it. Only WalrusMQ lists its connections."""
+    found: dict[str, set[str]] = {}
     with contextlib.suppress(SideFailed):
-        return {
-            f"{client.client_id} at {client.address.rpartition(':')[0]}"
-            for client in await source.call(source.list_clients(topic=topic))
-            if client.idle_ms < RECENT_MS and any(writing.topic == topic for writing in client.writes)
-        }
-    return set()
+        for client in await source.call(source.list_clients(topic=topic)):
+            for writing in client.writes if client.idle_ms < RECENT_MS else ():
+                found.setdefault(writing.topic, set()).add(f"{client.client_id} at {client.address.rpartition(':')[0]}")
+    return found

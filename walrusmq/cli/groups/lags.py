@@ -50,7 +50,7 @@ class GroupLag:
     @property
     def total(self) -> int | None:
         """See `total_lag`."""
-        if self.subscribed is None and not self.lags:
+        if not (self.subscribed or self.lags):  # nothing says which topics it reads
             return None
         return total_lag(self.counted.values())
 

@@ -318,7 +318,7 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
 
 
 async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
-    """Cancel the work at the first stop signal, and interrupt it at the second.
+    """Cancel the work at the first stop signal, with its number as the message, and interrupt it at the second.
 
     asyncio does the same for Ctrl-C, but cancels inside the signal handler, which can race with a future that is about
     to get its result. Here the event loop does the cancelling.
@@ -337,7 +337,7 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
         if not received:
             received.append(number)
             received_at = clocks.steady_s()
-            loop.call_soon_threadsafe(task.cancel)
+            loop.call_soon_threadsafe(task.cancel, number)
         elif number == signal.SIGINT or clocks.steady_s() - received_at > ECHO_S:
             loop.call_soon_threadsafe(lambda: loop.call_later(CANCEL_AGAIN_S, task.cancel))
             if asyncio.current_task(loop) is not None:  # the running task may be blocked, as on a full pipe

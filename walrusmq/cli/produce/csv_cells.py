@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo
@@ -34,6 +35,8 @@ YEARS = range(1800, 2200)
 FIRST_SPREADSHEET_DAY = 25_569
 #: From 1973 to 2286. A timestamp outside of these seconds probably has another unit than its field.
 USUAL_SECONDS = range(10**8, 10**10)
+#: A number with no more decimals than cents have is taken to be exact.
+MAX_EXACT_DECIMALS = 2
 #: The dates that Python, spreadsheets and databases give to a time of day.
 NO_DATES = frozenset(("1899-12-30", "1899-12-31", "1900-01-01", "1904-01-01", "1970-01-01"))
 
@@ -144,7 +147,7 @@ class CellReader:
             return None
 
         plain = text if text.isascii() else text.translate(_PLAIN_MARKS)
-        if kinds & NUMBERS and (number := self._number(plain, kinds)) is not None:
+        if kinds & NUMBERS and (number := self._number(plain, form)) is not None:
             return number
         if FieldKind.BOOLEAN in kinds and word in BOOLEANS:
             return BOOLEANS[word]
@@ -173,7 +176,7 @@ class CellReader:
             return text.replace(self._thousands, "")
         return text
 
-    def _number(self, text: str, kinds: FieldKind) -> object:
+    def _number(self, text: str, form: FieldForm) -> object:
         """None if the text isn't a number."""
         text = self._without_thousands(text)
         has_comma = self._decimal == "," or self._thousands == "."
@@ -183,7 +186,9 @@ class CellReader:
             return None
 
         number = Decimal(text)
-        if kinds & NUMBERS != FieldKind.INTEGER:
+        if form.kinds & NUMBERS == FieldKind.FLOAT and (changed := _changed_by_float(number, form)):
+            self._warn_once("float", f"{text} would be stored as {changed}: its field's type has too few digits")
+        if form.kinds & NUMBERS != FieldKind.INTEGER:
             try:
                 return read_exactly(str(number))
             except ValueError:
@@ -325,6 +330,17 @@ def _with_leading_zeros(text: str, pattern: str) -> str:
         at = found.end()
 
     return "".join(pieces) + text[at:]
+
+
+def _changed_by_float(number: Decimal, form: FieldForm) -> str | None:
+    """What a float makes of an amount or an id, if that differs. A measurement with more decimals may be rounded."""
+    decimals = -int(number.as_tuple().exponent)
+    if not 0 <= decimals <= MAX_EXACT_DECIMALS:
+        return None
+
+    nearest = array("f" if form.is_single else "d", [float(number)])[0]
+    stored = f"{nearest:.{decimals}f}"
+    return None if Decimal(stored) == number else stored
 
 
 def _padded(digits: str, run: str) -> str:

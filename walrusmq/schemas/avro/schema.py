@@ -159,4 +159,5 @@ def _form_of(type_: Type) -> FieldForm:
         is_nullable="null" in names,
         symbols=tuple(symbol for branch in branches for symbol in branch.symbols),
         units_per_second=1_000_000 if any(name.endswith("micros") for name in names) else 1000,
+        is_single="float" in names and "double" not in names,
     )

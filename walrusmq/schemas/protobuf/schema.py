@@ -95,7 +95,9 @@ class ProtobufSchema(Schema):
         forms = {}
         for field in kind.DESCRIPTOR.fields:
             symbols = tuple(field.enum_type.values_by_name) if field.enum_type else ()
-            forms[field.name] = forms[field.json_name] = FieldForm(_kind_of(field), field.has_presence, symbols)
+            is_single = field.cpp_type == field.CPPTYPE_FLOAT
+            form = FieldForm(_kind_of(field), field.has_presence, symbols, is_single=is_single)
+            forms[field.name] = forms[field.json_name] = form
 
         return forms
 
