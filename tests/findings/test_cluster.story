@@ -1,13 +1,12 @@
 # The rules about a cluster, its racks and its balance. Each case is a healthy cluster with some differences.
 >>> from walrusmq.findings import cluster as rules, placement
->>> from walrusmq.findings.placement import BALANCING_LEVEL, Feature
 >>> from walrusmq.protocol.messages.describe_cluster import *
 >>> def cluster(*differences, count=3, racks="", controller_id=1, problems=(), **more):
-...     healthy = dict(state="live", is_voter=True, version="1.0", highest_feature_level=9, entries=0, calm_checks=2, idle_checks=2, size_bytes=0)
+...     healthy = dict(state="live", is_voter=True, version="1.0", highest_feature_level=11, entries=0, calm_checks=2, idle_checks=2, size_bytes=0)
 ...     nodes = [NodeDetails(node_id=at + 1, internal_host=f"n{at + 1}", internal_port=1, rack=racks[at : at + 1].strip(), **healthy) for at in range(len(racks) or count)]
 ...     for node, fields in zip(nodes, differences):
 ...         put(node, **fields)
-...     copies = ReplicaDetails(feature_level=9, placement=PlacementDetails(is_balancing_on=True))
+...     copies = ReplicaDetails(feature_level=11, placement=PlacementDetails(is_balancing_on=True))
 ...     for name, value in more.items():
 ...         put(copies if hasattr(copies, name) else copies.placement, **{name: value})
 ...     return DescribeClusterResponse(details=nodes, controller_id=controller_id, problems=list(problems), copies=copies)
@@ -98,23 +97,20 @@
 | problem: node 1 is dead [start it, or first add another node and then remove this one with `walrusmq node remove 1`. If it is running, check its network and the MTU. Other nodes have copies of all its records]
 | warning: copies are missing for 1 sealed segment (0.0 MiB to copy), in  [start or replace the nodes that are down, and remove each one that you have replaced. Stop no node until then. `walrusmq state TOPIC --all` lists a topic's segments]
 | not ok: every segment has all its copies []
->>> judge(single_copy_topics=["t"], single_copy_topic_count=1, feature_level=Feature.REPLICATION.level)
+>>> judge(single_copy_topics=["t"], single_copy_topic_count=1)
 | warning: 1 topic has only one copy: t [one lost disk loses records. Run `walrusmq topics alter t --replicas 3`]
-| warning: the feature level is held back at 3, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
 >>> judge(single_copy_topics=["t", "u"], single_copy_topic_count=2)
 | warning: 2 topics have only one copy: t, u [one lost disk loses records. Run `walrusmq topics alter t --replicas 3`, and the same for the others]
->>> judge(single_copy_topics=["t"], single_copy_topic_count=1, feature_level=Feature.REPLICATION.level - 1)
-| warning: the feature level is held back at 2, although all nodes support 9, so every segment has one copy [unset feature.level.max, once you won't downgrade any more]
 >>> judge(single_copy_topics=["t"], single_copy_topic_count=1, count=2)
 | []
 >>> judge(capped_topics=some)
 | warning: these topics have fewer replicas than they ask for: t and 1 more [add nodes, or accept it with `walrusmq topics alter t --replicas 3`]
->>> judge({"version": "0.9", "highest_feature_level": 8}, {"highest_feature_level": -1}, feature_level=8)
+>>> judge({"version": "0.9", "highest_feature_level": 10}, {"highest_feature_level": -1}, feature_level=10)
 | warning: nodes run different versions: 0.9, 1.0 [update the older ones]
-| warning: the feature level is held back at 8 by node 1 [upgrade or remove them, and the level rises to 9]
+| warning: the feature level is held back at 10 by node 1 [upgrade or remove them, and the level rises to 11]
 | not ok: 3 nodes of version 1.0 []
->>> judge({"highest_feature_level": 8}, {"highest_feature_level": 8}, feature_level=8)
-| warning: the feature level is held back at 8 by nodes 1, 2 [upgrade or remove them, and the level rises to 9]
+>>> judge({"highest_feature_level": 10}, {"highest_feature_level": 10}, feature_level=10)
+| warning: the feature level is held back at 10 by nodes 1, 2 [upgrade or remove them, and the level rises to 11]
 >>> def warn(removed, *differences, **more):
 ...     described = cluster(*differences, **more)
 ...     return repr(rules.replicas_warning(described.details[removed - 1], described)), placement.removal_warning(described.details[removed - 1], described.details)
@@ -156,13 +152,10 @@
 >>> judge(racks="aabb")
 | warning: rack a has 2 of 4 voters: without it, nothing can be written [spread the nodes over three racks or more, with about as many nodes in each]
 | warning: rack b has 2 of 4 voters: without it, nothing can be written [spread the nodes over three racks or more, with about as many nodes in each]
->>> judge(racks="aabc", racks_to_grow=["b", "b", "c"], feature_level=BALANCING_LEVEL)
+>>> judge(racks="aabc", racks_to_grow=["b", "b", "c"])
 | warning: rack a has 2 of 4 voters: without it, nothing can be written [add 2 nodes to rack b and 1 node to rack c. The voters then change by themselves]
-| warning: the feature level is held back at 7, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
->>> judge(racks="aabc"); judge(racks="aabc", feature_level=BALANCING_LEVEL - 1)
+>>> judge(racks="aabc")
 | warning: rack a has 2 of 4 voters: without it, nothing can be written [the voters change by themselves once all nodes are up]
-| warning: rack a has 2 of 4 voters: without it, nothing can be written [voters are chosen by rack from feature level 7: upgrade, and unset feature.level.max]
-| warning: the feature level is held back at 6, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
 >>> judge({}, {}, {}, learner, racks="abca", most_min_insync=3); judge({}, {}, {}, learner, racks="abca", most_min_insync=2)
 | warning: without rack a, topics with min.insync.replicas=3 can't be written [add 1 node outside of it, or lower that setting]
 | ok: copies and voters are spread over 3 racks: the cluster survives the loss of any one of them (a, b, c) []
@@ -176,31 +169,24 @@
 | warning: these compacted topics are spread unevenly over the nodes or racks, and stay so, because they were assigned by hand or created before 0.7.0: t and 1 more [let the cluster place them with `walrusmq balance --all`, or pin them: walrus.rotation=off]
 | warning: these pinned topics are in fewer racks than they could be: t and 1 more [reassign their partitions, or unpin each, as with `walrusmq topics alter t --config walrus.rotation=on`]
 | warning: these topics are in fewer racks than they could be: t and 1 more [they spread with their next segments. To begin those now, run `walrusmq rollover t` for each]
->>> judge(misplaced_by_hand=SomeTopics(names=["t"], total=1), crowded_rotating=some, moving_bytes=1, feature_level=BALANCING_LEVEL)
+>>> judge(misplaced_by_hand=SomeTopics(names=["t"], total=1), crowded_rotating=some, moving_bytes=1)
 | warning: these compacted topics are spread unevenly over the nodes or racks, and stay so, because they were assigned by hand or created before 0.7.0: t [let the cluster place them with `walrusmq balance t`, or pin them: walrus.rotation=off]
 | ok: these topics are about to spread over more racks: t and 1 more []
 | ok: still to move: 0.1 MiB of sealed segments []
-| warning: the feature level is held back at 7, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
->>> judge(misplaced_by_hand=some, crowded_rotating=some, moving_bytes=1, feature_level=BALANCING_LEVEL - 1)
-| warning: these topics are in fewer racks than they could be: t and 1 more [they spread with their next segments. To begin those now, run `walrusmq rollover t` for each]
-| ok: still to move: 0.1 MiB of sealed segments []
-| warning: the feature level is held back at 6, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
 >>> judge(fresh, fresh, fresh | {"state": "draining"}, crowded_rotating=some); judge(fresh, crowded_rotating=some)
 | warning: these topics are in fewer racks than they could be: t and 1 more [they spread with their next segments. To begin those now, run `walrusmq rollover t` for each]
 | warning: these topics are in fewer racks than they could be: t and 1 more [they spread with their next segments. To begin those now, run `walrusmq rollover t` for each]
 >>> uneven = [UnevenShare(pool="ordinary", counts_leaders=True, node_ids=[1, 2, 3], counts=[5, 1000, 1]), UnevenShare(pool="compacted", node_ids=[1, 2], counts=[0, 9])]
->>> judge({"idle_checks": 1}, uneven=uneven, feature_level=BALANCING_LEVEL)
+>>> judge({"idle_checks": 1}, uneven=uneven)
 | warning: the partitions of ordinary topics stay uneven: node 2 leads 1,000, and node 3 leads 1 [a share group keeps the leaders that it reads, and a full disk takes nothing. Otherwise, move some with `walrusmq rollover TOPIC --to ID`]
 | warning: the partitions of compacted topics stay uneven: node 2 has 9, and node 1 has 0 [make room on the idle node: no data moves to a disk that would be over 70% full. Also, a share group keeps the leaders that it reads]
-| warning: the feature level is held back at 7, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
 >>> judge(*[{"idle_checks": 1}] * 3, uneven=uneven)
 | warning: the partitions of compacted topics stay uneven: node 2 has 9, and node 1 has 0 [make room on the idle node: no data moves to a disk that would be over 70% full. Also, a share group keeps the leaders that it reads]
 >>> judge(*[{"idle_checks": 1, "calm_checks": 0}] * 3, uneven=uneven, is_balancing_on=False)
 | warning: the partitions of ordinary topics stay uneven: node 2 leads 1,000, and node 3 leads 1 [set auto.leader.rebalance.enable=true on all nodes]
 | warning: the partitions of compacted topics stay uneven: node 2 has 9, and node 1 has 0 [set auto.leader.rebalance.enable=true on all nodes]
->>> judge(fresh, fresh, fresh, uneven=uneven); judge(uneven=uneven, feature_level=BALANCING_LEVEL - 1)
+>>> judge(fresh, fresh, fresh, uneven=uneven)
 | []
-| warning: the feature level is held back at 6, although all nodes support 9 [unset feature.level.max, once you won't downgrade any more]
 >>> def sized(*sizes_mib, **more):
 ...     return [{"size_bytes": round(size * 2**20)} | more for size in sizes_mib]
 >>> judge(*sized(1008, 600, 500)); judge(*sized(1007.9, 600, 500)); judge(*sized(9, 0, 0), is_balancing_on=False)

@@ -84,7 +84,7 @@ async def test_both_apply_whatever_rule_is_listed(tmp_path, monkeypatch):
 
 
 async def test_mistakes_in_the_settings_are_found(tmp_path):
-    shared = {**SECRET, **LONG_LEASES, "feature_level_max": 6}
+    shared = {**SECRET, **LONG_LEASES, "feature_level_max": 10}
     guarded = {"authorizer": "standard", "super_users": "User:ANONYMOUS"}
     async with (
         running_node(tmp_path / "1", broker_rack="a", **guarded, **shared) as one,
@@ -92,7 +92,7 @@ async def test_mistakes_in_the_settings_are_found(tmp_path):
     ):
         await shown_by_both(one, "node 1 must not fail")
         await shown_by_both(one, "these have none: 2", "broker.rack")
-        await shown_by_both(one, "held back at 6", "feature.level.max")
+        await shown_by_both(one, "held back at 10", "feature.level.max")
         await shown_by_both(one, "let every user do everything: 2", verdict=Verdict.BAD)
 
 
@@ -197,7 +197,7 @@ async def test_findings_and_settings_name_only_what_the_user_may_see(tmp_path):
     ada = {"sasl_plain_username": "ada", "sasl_plain_password": PASSWORD}
     login = f"Authorization: Basic {base64.b64encode(f'bob:{PASSWORD}'.encode()).decode()}\r\n"
     async with (
-        node_with_logins(tmp_path, authorizer="standard", super_users="User:ada", feature_level_max=6) as node,
+        node_with_logins(tmp_path, authorizer="standard", super_users="User:ada", feature_level_max=10) as node,
         Admin(node.bootstrap_servers, **ada) as admin,
         Producer(node.bootstrap_servers, **ada) as producer,
     ):

@@ -19,11 +19,11 @@ def cluster_in(names, dead=(), **placement):
             rack=rack,
             state="dead" if node_id in dead else "live",
             is_voter=node_id <= 3,
-            highest_feature_level=7,
+            highest_feature_level=11,
         )
         for node_id, rack in enumerate(names, 1)
     ]
-    copies = ReplicaDetails(feature_level=7, placement=PlacementDetails(**placement))
+    copies = ReplicaDetails(feature_level=11, placement=PlacementDetails(**placement))
     return DescribeClusterResponse(details=nodes, copies=copies)
 
 

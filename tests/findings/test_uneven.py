@@ -22,7 +22,7 @@ def cluster_with(*, calm_checks=9, idle_checks=9, held_mb=(0, 0, 0, 0), is_balan
     nodes[0].calm_checks = calm_checks
     nodes[0].idle_checks = idle_checks
     details = PlacementDetails(is_balancing_on=is_balancing_on, **placement)
-    return DescribeClusterResponse(details=nodes, copies=ReplicaDetails(feature_level=8, placement=details))
+    return DescribeClusterResponse(details=nodes, copies=ReplicaDetails(feature_level=11, placement=details))
 
 
 def uneven(pool):

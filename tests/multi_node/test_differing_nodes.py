@@ -80,32 +80,6 @@ def test_the_commands_show_what_applies_and_no_secret(nodes, run):
     eventually(lambda: "retention: forever" in run("topics describe t"))
 
 
-@pytest.mark.parametrize("is_lost", [False, True], ids=["remove", "recover"])
-def test_at_level_9_the_retention_outlives_the_node_that_stated_it(tmp_path, capsys, is_lost):
-    with patient_cluster(tmp_path, 0, settings={"feature.level.max": 9}) as nodes:
-        nodes.add({"log.retention.ms": "forever"})
-        nodes.add({"log.retention.ms": "1h"})
-        founder, newer = nodes.nodes.values()
-
-        def retention():
-            capsys.readouterr()
-            main(["node", "get", "log.retention.ms", "--json", "-b", newer.bootstrap])
-            return json.loads(capsys.readouterr().out)["log.retention.ms"]["values"][0]["value"]
-
-        if is_lost:
-            founder.kill()
-            newer.kill()
-            assert main(["node", "recover", "--data-dir", str(newer.data), "--lost", "1", "--yes"]) == 0
-            newer.start()
-        else:
-            assert main(["node", "remove", "1", "-b", newer.bootstrap]) == 0
-        assert retention() == "-1"
-
-        advice = re.findall(r"`walrusmq (node set .*?)`", newer.log_text())[-1]
-        assert main([*advice.split(), "-b", newer.bootstrap]) == 0
-        assert retention() == "3600000"
-
-
 def on_a_terminal(line, typed):
     """Run a shell's line, and return its exit code and what the terminal shows."""
     keyboard, terminal = os.openpty()

@@ -18,8 +18,7 @@ from walrusmq.broker.cluster.removal import DONE, Outcome, Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.stepping_aside import Fault
 from walrusmq.broker.data_folder import FORMAT_VERSION
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, MarkLeaving, RemoveNode, UnregisterNode
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, MarkLeaving, RemoveNode
 from walrusmq.broker.metadata.image import NodeInUse, StaleIncarnation
 from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.node_parts import BalanceProgress
@@ -27,7 +26,7 @@ from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.errors import ChangeRefused
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NotJoined, NotSent, OutcomeUnknown, TransportError
-from walrusmq.protocol.errors import ErrorCode, UnsupportedVersion
+from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_cluster import FaultyPart, NodeDetails
 from walrusmq.protocol.messages.internal.describe_members import NEVER, DescribeMembersResponse, MemberState
 from walrusmq.protocol.messages.internal.describe_node import (
@@ -40,8 +39,6 @@ from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest,
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.network.address import Address
-
-OLD = Feature.REPLICATION.level - 1
 
 
 def restart(bench, node_id, **values):
@@ -410,15 +407,15 @@ async def test_a_dead_nodes_records_are_given_up_on_request_and_once_its_lease_h
     assert error.startswith("ERROR node 3 was removed from the cluster, with the only replica of 1 partition: t-0")
 
 
-@pytest.mark.parametrize(("node_id", "level", "kind"), [(3, OLD, UnregisterNode), (1, FEATURE_LEVEL, RemoveNode)])
-async def test_a_node_without_data_is_removed_at_once(bench, node_id, level, kind):
-    await Remover(bench.build(level=level)).answer(node_id)
+@pytest.mark.parametrize("node_id", [3, 1])
+async def test_a_node_without_data_is_removed_at_once(bench, node_id):
+    await Remover(bench.build()).answer(node_id)
     warnings = ["WARNING node 3 was removed from the cluster"] * (node_id == 3)
-    assert untimed(bench.diary()) == [f"propose {kind.__name__}", *warnings]
+    assert untimed(bench.diary()) == ["propose RemoveNode", *warnings]
 
 
 async def test_what_a_controller_refuses_to_remove(bench):
-    remover = Remover(bench.build(level=OLD))
+    remover = Remover(bench.build())
     incarnation = bench.image.nodes[3].incarnation
     with pytest.raises(StaleIncarnation):
         await remover.answer(replaced_incarnation=incarnation - 1)
@@ -428,20 +425,6 @@ async def test_what_a_controller_refuses_to_remove(bench):
     bench.refusals = [NodeInUse("it has a new segment")]
     with pytest.raises(DecommissionInProgress, match="it has a new segment: retrying"):
         await remover.answer()
-
-    bench.create("t", 3)
-    with pytest.raises(UnsupportedVersion):
-        await remover.answer()
-
-    restart(bench, 2, highest_feature_level=OLD)
-    bench.kill(3)
-    with pytest.raises(NodeInUse, match=r"upgrade node 2, without feature\.level\.max, and then give them up"):
-        await remover.answer(loses_records=True)
-
-    restart(bench, 2)
-    with pytest.raises(DecommissionInProgress, match="the upgrade is finished without node 3"):
-        await remover.answer(loses_records=True)
-    assert bench.image.supports(Feature.REPLICATION)
 
     bench.log.is_ready = False
     with pytest.raises(NoController):
@@ -605,10 +588,8 @@ async def test_log_positions_come_from_the_controller_or_else_from_this_node(ben
         assert len(bench.diary()) == 1 + is_fresh
 
 
-@pytest.mark.parametrize("level", [Feature.SIZED_BALANCING.level - 1, Feature.SIZED_BALANCING.level])
-async def test_a_plan_gets_the_last_report_of_each_live_node(bench, level):
-    bench.build(4, level=level).create("t", 1, partitions=2)
-    is_sized = level == Feature.SIZED_BALANCING.level
+async def test_a_plan_gets_the_last_report_of_each_live_node(bench):
+    bench.build(4).create("t", 1, partitions=2)
     led = [
         LedSegment(
             topic_id=topic_id(number), partition=index, segment_id=segment_id, size_bytes=9, has_share_groups=shared
@@ -620,7 +601,7 @@ async def test_a_plan_gets_the_last_report_of_each_live_node(bench, level):
     answers |= {1: DescribeNodeResponse(**report, open_segments=led), 4: DescribeNodeResponse()}
 
     async def send(node_id, request, timeout_ms):
-        assert request.lists_open_segments == is_sized
+        assert request.lists_open_segments
         if node_id not in answers:
             raise TransportError("gone")
         return answers[node_id]
@@ -632,7 +613,4 @@ async def test_a_plan_gets_the_last_report_of_each_live_node(bench, level):
     bench.kill(3)
     disks = await reports.collect()
     assert set(disks.by_node) == {1, 2}
-    if is_sized:
-        assert (disks.open_bytes, disks.shared) == ({(topic_id(1), 0): 9}, {(topic_id(1), 1)})
-    else:
-        assert not disks.open_bytes
+    assert (disks.open_bytes, disks.shared) == ({(topic_id(1), 0): 9}, {(topic_id(1), 1)})

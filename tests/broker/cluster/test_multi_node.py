@@ -10,7 +10,6 @@ from walrusmq.broker.cluster import multi_node
 from walrusmq.broker.cluster.errors import DuplicateBrokerRegistration
 from walrusmq.broker.cluster.multi_node import MultiNode
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
@@ -52,44 +51,6 @@ def build(bench, monkeypatch, nodes=3, **options):
     parts["Peers"].transport = SimpleNamespace(identity=SimpleNamespace(incarnation=1, start_id=b""))
     other = Part(bench, "other")
     return MultiNode(bench.parts, other, other, parts["Registration"], None, None, other, None), parts
-
-
-@pytest.mark.parametrize("is_controller", [False, True])
-@pytest.mark.parametrize(("nodes", "is_old"), [(1, False), (3, True)])
-async def test_each_part_is_started_told_of_changes_and_stopped(bench, monkeypatch, nodes, is_old, is_controller):
-    node, parts = build(bench, monkeypatch, nodes, level=Feature.IDLE_HEARTBEATS.level - is_old)
-    parts["Controller"].on_change, bench.log.leader = lambda _: is_controller, 1 if is_controller else 2
-    node.on_change(0)
-    parts["Peers"].named["when_lost"](2)
-    assert bench.diary() == ["0 AppliedElsewhere.forget"]
-
-    node.start()
-    assert untimed(await bench.after(1)) == [
-        *("Peers.open", "Controller.start", "Peers.follow_members"),
-        *["Heartbeats.start"] * (nodes > 1),
-        "Heartbeats.wake_if_needed",
-        *["end idle"] * (is_old and is_controller),
-        *["Joins.on_change", "Removal.on_change"] * is_controller,
-        *("CrashDetector.probe_disconnected", "AppliedHere.on_change"),
-        *("Registration.store_run", "Membership.watch", "Abstention.watch", "remove predecessor"),
-    ]
-
-    parts["Peers"].named["when_lost"](2)
-    parts["Peers"].named["when_connected"](2)
-    bench.parts.disk.on_fault()
-    node.update_lease()
-    bench.create("t", 1)
-    bench.image.load(bench.image.snapshot())
-    assert untimed(bench.diary()) == [
-        *("AppliedElsewhere.forget", "CrashDetector.probe_disconnected", "CrashDetector.connected"),
-        *("Heartbeats.wake_if_needed", "Heartbeats.update_lease"),
-        *("Registration.follow", "Membership.withdraw_if_removed", "Registration.follow"),
-    ]
-
-    await node.stop()
-    bench.image.load(bench.image.snapshot())
-    stopped = ["CrashDetector", "Heartbeats", "SteppingAside", "Controller", "Joins", "Removal", "Peers"]
-    assert untimed(bench.diary()) == [f"{name}.stop" for name in stopped]
 
 
 @pytest.mark.parametrize(("learner", "takes_s"), [("live", 1), ("dead", 0), ("promoted", 0.5)])

@@ -9,7 +9,6 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.cluster import peer_calls
 from walrusmq.broker.cluster.peer_calls import Peers
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.errors import InvalidRaftMessage, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
@@ -29,7 +28,7 @@ class Node:
         self.names, self.hosts, self.steady, self.response = {}, {}, {}, None
         self.is_named, self.is_up, self.steady_s = self.names.__contains__, self.hosts.__contains__, self.steady.get
         self.identity = SimpleNamespace(incarnation=0)
-        self.connected, self.link_streams = bench.noting("check name of"), bench.noting("link streams")
+        self.connected = bench.noting("check name of")
         self.handle, self.streamed = bench.noting("handle", 0, "handled"), lambda *_: bench.note("streamed")
         bench.log.received = lambda message: bench.note(f"raft {message.index}")
         monkeypatch.setattr(peer_calls, "Transport", lambda *_, **__: self)
@@ -105,12 +104,6 @@ async def test_connections_follow_the_log_and_the_controllers_list_until_the_log
     assert (node.follow()[:2], node.peers.has_met) == (["dial node-1 node-2 for now", "check name of 4"], False)
     bench.log.set_members([1])
     assert node.follow()[-1] == "advertise for-node-2"
-
-
-@pytest.mark.parametrize("level", [Feature.REPLICATION.level - 1, Feature.REPLICATION.level])
-async def test_streams_are_linked_once_all_nodes_replicate(bench, monkeypatch, level):
-    Node(bench, monkeypatch, level=level).peers.follow_members()
-    assert ("0 link streams" in bench.diary()) == (level == Feature.REPLICATION.level)
 
 
 async def test_only_members_are_heard_and_each_stranger_is_logged_once(bench, monkeypatch):
@@ -240,7 +233,7 @@ async def test_the_outcome_of_a_forwarded_command(bench, monkeypatch, response, 
     [("127.0.0.1", "192.0.2.1", "for-None"), ("0.0.0.0", "192.0.2.1", "for-192.0.2.1"), ("0.0.0.0", "a", "for-for-a")],
 )
 async def test_a_joiner_says_where_its_seed_can_reach_it_and_learns_its_place(bench, monkeypatch, bound, seed, host):
-    node, asked = Node(bench, monkeypatch, advertised_listener="public.test:7", feature_level_max=9), []
+    node, asked = Node(bench, monkeypatch, advertised_listener="public.test:7", feature_level_max=10), []
     node.identity, node.start = HelloIdentity(None, -1, bytes(16)), bench.noting("listen", 0, Address(bound, 1))
     node.adopt = node.names.update
     joined = SimpleNamespace(node_id=5, cluster_id="c", members={2: Address("two", 1)}, names={2: "name"})
@@ -271,4 +264,4 @@ async def test_a_joiner_says_where_its_seed_can_reach_it_and_learns_its_place(be
         (1, "c", False),
     ]
     addresses = asked[0].host, asked[0].port, asked[0].advertised_host, asked[0].advertised_port
-    assert (addresses, asked[0].feature_level) == ((host, 1, "public.test", 7), 9)
+    assert (addresses, asked[0].feature_level) == ((host, 1, "public.test", 7), 10)

@@ -223,11 +223,9 @@ async def test_a_node_that_is_sent_to_its_own_address_does_not_take_itself_for_a
         assert "another node uses its id" not in caplog.text
 
 
-async def test_at_level_9_a_removal_doesnt_shorten_the_retention(tmp_path: Path) -> None:
+async def test_a_removal_doesnt_shorten_the_retention(tmp_path: Path) -> None:
     address = free_address()
-    async with running_node(
-        tmp_path / "1", internal_listen=address, feature_level_max=9, log_retention_ms=1000
-    ) as first:
+    async with running_node(tmp_path / "1", internal_listen=address, log_retention_ms=1000) as first:
         async with running_node(tmp_path / "2", internal_listen=free_address(), join=address, log_retention_ms=-1):
             await until(lambda: first.settings.log_retention_ms == -1)
 

@@ -14,14 +14,11 @@ from walrusmq.broker.cluster.crashes import CrashDetector
 from walrusmq.broker.cluster.disk_failures import DiskFailures
 from walrusmq.broker.cluster.errors import FeatureLevelTooLow, JoinRefused, OutdatedMetadata
 from walrusmq.broker.cluster.heartbeats import Heartbeats
-from walrusmq.broker.cluster.late_profile import LateProfile
 from walrusmq.broker.cluster.registration import Registration, end_draining
 from walrusmq.broker.cluster.stepping_aside import NO_REPLICATION, SteppingAside
 from walrusmq.broker.lifecycle import Phase
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, Loss, LostSegment, SetFeatureLevel
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import Loss, LostSegment
 from walrusmq.broker.metadata.image import FeatureLevelRefused, NodeRemoved, StaleIncarnation
-from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.types import NOBODY, AppendRequest, TimeoutNow, VoteRequest
@@ -635,11 +632,9 @@ async def test_probes_repeat_at_growing_pauses_and_act_once_for_each_outage(benc
     assert await prober.run() == probes[:2]
 
 
-@pytest.mark.parametrize(("level", "is_dead"), [(Feature.REPLICATION.level - 1, False), (FEATURE_LEVEL, True)])
-async def test_nobody_probes_a_node_whose_crash_would_change_nothing(bench, level, is_dead):
-    prober = Prober(bench.build(level=level))
-    if is_dead:
-        bench.kill(3)
+async def test_nobody_probes_a_node_whose_crash_would_change_nothing(bench):
+    prober = Prober(bench.build())
+    bench.kill(3)
     assert await prober.run() == []
 
 
@@ -693,25 +688,3 @@ async def test_a_copy_that_is_its_own_majority_stops_when_another_node_leads(ben
         bench.remove(2)
     copy.drops(message)
     assert isinstance(bench.lifecycle.failure, OutdatedMetadata) == stops
-
-
-@pytest.mark.parametrize("is_late", [False, True])
-async def test_a_profile_is_sent_as_soon_as_the_level_allows_it_and_until_it_is_recorded(bench, is_late):
-    level = Feature.CLUSTER_SETTINGS.level
-    bench.build(level=level - is_late)
-    profile = profile_of(bench.parts.settings)
-    sender = LateProfile(bench.parts, profile)
-    bench.refusals = [NoController("none")] * 2
-    await sender.start()
-    assert bench.time.elapsed_s == (not is_late)
-    if is_late:
-        bench.register(2)
-        bench.apply(SetFeatureLevel(level=level))
-        bench.register(3)
-
-    assert await bench.after(5) == [
-        *("0 propose SetProfile", "0 WARNING the cluster doesn't know this node's settings yet, retrying: none"),
-        *("0.5 propose SetProfile", "1 propose SetProfile"),
-    ]
-    assert bench.image.nodes[1].profile == profile
-    await sender.stop()

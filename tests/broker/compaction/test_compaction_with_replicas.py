@@ -31,7 +31,6 @@ from support.nodes.sealed_replicas import (
 from support.waiting import PATIENCE_S, until
 from support.wire.producing import put_batch
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.node import Node
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
@@ -348,9 +347,8 @@ async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied
         assert await consume(leading(nodes, "t"), 3) == KEPT
 
 
-@pytest.mark.parametrize(("level", "rounds"), [(5, 1), (6, 0)])
-async def test_a_new_leader_continues_where_the_last_has_stopped(tmp_path, level, rounds):
-    async with three_nodes(tmp_path, feature_level_max=level, **BY_HAND) as nodes:
+async def test_a_new_leader_continues_where_the_last_has_stopped(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one, two, _ = nodes
         await write_three_segments(nodes)
         for _ in range(2):
@@ -359,7 +357,7 @@ async def test_a_new_leader_continues_where_the_last_has_stopped(tmp_path, level
         await roll(nodes, "t", 2)
         await until(lambda: two.led.get("t", 0) is not None and holders(two) == [{1, 2, 3}] * 2)
         await two.partitions.cleaner.compact_all()
-        assert two.metrics.compactions == rounds
+        assert two.metrics.compactions == 0
         assert await consume(two, 3) == KEPT
 
 
@@ -425,10 +423,8 @@ async def test_damage_does_not_stop_the_compaction_of_records_without_timestamps
         assert await nodes.read() == {3: b"2"}
 
 
-@pytest.mark.parametrize("is_stored", [False, True])
-async def test_sums_are_stored_only_from_their_feature_level_on_and_go_with_their_log(tmp_path, is_stored):
-    level = Feature.STORED_SUMS.level - (not is_stored)
-    async with three_nodes(tmp_path, **BY_HAND, feature_level_max=level) as nodes:
+async def test_all_replicas_store_the_same_sums_which_go_with_their_log(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
         await create(nodes, cleanup_policy="compact")
         await assign(nodes[0], 3)
         await until(lambda: len(nodes[0].led.get("t", 0).log.segment.members) == 3)
@@ -442,8 +438,8 @@ async def test_sums_are_stored_only_from_their_feature_level_on_and_go_with_thei
         await until(lambda: all(path.with_suffix(".times").exists() for path in paths))
         await asyncio.gather(*(node.store.background.drained() for node in nodes))
         (sums,) = {content(path) for path in paths}
-        assert bool(sums) == is_stored
+        assert sums
 
         await nodes[0].partitions.cleaner.compact_all()
         await until(lambda: not any(path.exists() for path in paths))
-        assert log_of(nodes[0]).with_suffix(".sums").exists() == is_stored
+        assert log_of(nodes[0]).with_suffix(".sums").exists()

@@ -82,10 +82,9 @@ async def test_records_times_and_epochs_stay_and_the_pieces_files_go(tmp_path):
         assert await answers() == before
 
 
-@pytest.mark.parametrize(("level", "policy"), [(5, "compact"), (6, "compact,delete")])
-async def test_nothing_is_merged_below_level_6_or_under_retention(tmp_path, level, policy):
-    async with replicated_topic(tmp_path, 1, feature_level_max=level, **BY_HAND) as nodes:
-        await nodes.create(1, cleanup_policy=policy, retention_ms="-1")
+async def test_nothing_is_merged_under_retention(tmp_path):
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
+        await nodes.create(1, cleanup_policy="compact,delete", retention_ms="-1")
         await seal_each(nodes, b"abcde")
         assert len(await merge(nodes)) == 5
 
@@ -271,17 +270,16 @@ async def test_an_old_piece_mends_a_merged_log_and_revives_no_deleted_key(tmp_pa
         assert await nodes.read() == expected
 
 
-@pytest.mark.parametrize("level", [9, 10])
-async def test_a_merged_log_gets_a_file_of_sums_from_level_10_on(tmp_path, monkeypatch, level):
+async def test_a_merged_log_gets_a_file_of_sums(tmp_path, monkeypatch):
     monkeypatch.setattr("walrusmq.segments.log.index_files.SMALL_REST_BYTES", 0)
     monkeypatch.setattr("walrusmq.segments.log.indexes.INDEX_INTERVAL_BYTES", BATCH_BYTES)
 
-    async with replicated_topic(tmp_path, 1, **BY_HAND, feature_level_max=level) as nodes:
+    async with replicated_topic(tmp_path, 1, **BY_HAND) as nodes:
         await nodes.create(1, cleanup_policy="compact")
         await seal_each(nodes, b"abcd")
         assert await merge(nodes) == [(3, 0, 3), (4, 3, 4)]
 
         sums = [(content(path), content(path.with_suffix(".log"))) for path in tmp_path.rglob("*.sums")]
-        assert len(sums) == (level == 10)
+        assert len(sums) == 1
         for stored, log in sums:
             assert stored == struct.pack("<II", crc32c(log[:BATCH_BYTES]), crc32c(log[: 2 * BATCH_BYTES]))

@@ -457,8 +457,8 @@ async def test_the_shards_clock_ignores_jumps_of_the_date_and_each_is_logged_onc
         assert (shards.now_ms(), shards.clock_jump_ms()) == (began_ms, jump_ms * (abs(jump_ms) > AHEAD_MS))
 
 
-@pytest.mark.parametrize(("given", "parts"), [({}, 2), ({"has_snapshots": False}, 0), ({"level": 1}, 0)])
-async def test_a_long_replay_gets_one_snapshot_if_the_topic_and_all_nodes_allow_it(bench, build, given, parts):
+@pytest.mark.parametrize(("given", "parts"), [({}, 2), ({"has_snapshots": False}, 0)])
+async def test_a_long_replay_gets_one_snapshot_if_the_topic_allows_it(bench, build, given, parts):
     node = build(**given)
     shard = await node.start()
     node.log.read_s = 1

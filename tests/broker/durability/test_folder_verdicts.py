@@ -274,12 +274,11 @@ async def test_an_interrupted_start_doesnt_forget_where_the_logs_ended(folder, c
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("end", "harm", "level"),
-    [("stop", "flip", 6), ("two stops", "cut", 6), ("stop", "remove", 6), ("kill", "flip", 6), ("stop", "flip", 5)],
+    ("end", "harm"), [("stop", "flip"), ("two stops", "cut"), ("stop", "remove"), ("kill", "flip")]
 )
-async def test_damage_holds_up_other_partitions_only_after_a_crash(tmp_path, end, harm, level):
-    """Node 3 doesn't return at first. Below feature level 6, a node can only distrust all its replicas."""
-    async with replicated_topic(tmp_path, feature_level_max=level) as nodes:
+async def test_damage_holds_up_other_partitions_only_after_a_crash(tmp_path, end, harm):
+    """Node 3 doesn't return at first."""
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3, partitions=2)
         async with await Wire.to(nodes[1]) as wire:
             for index in (0, 0, 1):
@@ -300,7 +299,7 @@ async def test_damage_holds_up_other_partitions_only_after_a_crash(tmp_path, end
         await nodes.start(1, 2)
         image = nodes[2].image
         await until(lambda: 1 not in image.trusted_members(image.topics_by_name["t"].partitions[0]))
-        is_confined = end != "kill" and level == 6
+        is_confined = end != "kill"
         assert image.nodes[1].has_lost(Loss.ANY, incarnation) != is_confined
         if is_confined:
             await until(lambda: nodes.partition(1).open.id > 1)

@@ -11,13 +11,10 @@ from typing import NamedTuple
 
 import pytest
 from support.metadata.image_check import check_image
-from support.nodes.chains import no_rollover
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.nodes.embedded_clusters import put, roll, three_nodes
-from support.waiting import until
 from support.wire.reading import only_partition, read_compacted
 
-from walrusmq.broker.metadata.commands import RegisterNode, UnregisterNode
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
@@ -194,29 +191,6 @@ async def test_a_log_that_comes_back_after_it_was_given_up_is_set_aside(tmp_path
     (tmp_path / "unmounted").rename(data / "topics")
     async with running_node(data):
         assert [b"saved" in path.read_bytes() for path in (data / "topics/set-aside").iterdir()] == [True]
-
-
-async def test_a_restore_during_an_upgrade_gets_its_epochs_once_the_feature_level_rises(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("walrusmq.broker.metadata.feature_levels.RETRY_S", 0.01)
-    with monkeypatch.context() as older:
-        older.setattr("walrusmq.broker.metadata.feature_levels.FEATURE_LEVEL", 1)
-        data, backup = await with_backup(tmp_path)
-        async with running_node(data) as node:
-            incarnation = await node.proposer.propose(RegisterNode(node_id=9, highest_feature_level=1))
-            shutil.copytree(data, backup, dirs_exist_ok=True)
-            for _ in range(5):
-                await node.rollovers.begin(node.led.by_name["used"][0], RolloverReason.RECOVERY)
-            lost = await put_as_new_producer(node, "used", b"lost")
-    async with running_node(backup) as node:
-        given = await put_as_new_producer(node, "used", b"new")
-        assert node.image.feature_level == 1
-        assert given.offset > lost.offset
-        assert given.producer_id > lost.producer_id
-        await node.proposer.propose(UnregisterNode(node_id=9, incarnation=incarnation))
-        await until(lambda: node.led.by_name["used"][0].leader_epoch > lost.epoch)
-        await no_rollover(node)
 
 
 async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -> None:

@@ -7,7 +7,6 @@ from support.nodes.scripted_gateway import HANG_UP, ScriptedGateway, now_ms, res
 
 from walrusmq.broker.gateway.by_name import MAX_LISTING_ROUNDS
 from walrusmq.broker.metadata.commands import ResourceType
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.coverage import ListedShards
@@ -427,15 +426,6 @@ async def test_a_gateway_that_does_not_know_the_topic_yet_lists_what_it_gets(gat
     gateway.delete(OFFSETS_TOPIC)
 
     assert names_listed(await gateway.ask(new("ListGroups"))) == ["in 0"]
-
-
-@with_scripted_nodes
-async def test_older_nodes_are_not_asked_for_their_shards(gateway):
-    gateway.image.feature_level = Feature.FORWARDED_ANSWERS.level - 1
-    await gateway.ask(new("ListGroups"), 0)
-    await gateway.ask(new("ListGroups", include_shards=True), 5)
-
-    assert {(asked.version, asked.request.include_shards) for asked in gateway.asked} == {(0, False), (5, False)}
 
 
 @with_scripted_nodes

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import pytest_asyncio
@@ -24,6 +25,7 @@ from walrusmq.broker.gateway import upstreams
 from walrusmq.broker.gateway.listener import FORWARDED, Gateway
 from walrusmq.broker.node import Node
 from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
+from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.alter_replica_log_dirs import (
@@ -284,9 +286,10 @@ async def test_odd_requests_are_answered_even_while_a_node_is_down(tmp_path: Pat
         await until(lambda: gateway(nodes[0]).memory.used_bytes == 0)
 
 
-async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(tmp_path: Path) -> None:
-    # below level 3, a crashed node counts as live until its lease ends, so the gateway dials its address
-    async with three_nodes(tmp_path, feature_level_max=2, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
+async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(tmp_path: Path, monkeypatch) -> None:
+    # as if its machine had gone silent: it counts as live until its lease ends, so the gateway dials its address
+    monkeypatch.setattr(Transport, "is_gone", AsyncMock(return_value=False))
+    async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
         topic = await spread_topic(wire, nodes)
         waiting, writing = fetch_all(topic, 0, 0, 0), produce(topic, batch_of(b"x"), partition=2)
         wire.send(waiting, 12)

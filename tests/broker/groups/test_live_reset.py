@@ -293,15 +293,14 @@ async def test_a_transactional_client_that_names_no_member_is_refused_by_name(tm
 
 
 @pytest.mark.parametrize(
-    ("settings", "joining", "resetting", "code"),
+    ("joining", "resetting", "code"),
     [
-        ({}, {"protocol_type": "connect"}, {}, ErrorCode.NON_EMPTY_GROUP),
-        ({}, {}, {"partition": 7}, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-        ({"feature_level_max": 5}, {}, {}, ErrorCode.UNSUPPORTED_VERSION),
+        ({"protocol_type": "connect"}, {}, ErrorCode.NON_EMPTY_GROUP),
+        ({}, {"partition": 7}, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
     ],
 )
-async def test_a_refused_reset_changes_nothing(tmp_path, settings, joining, resetting, code) -> None:
-    async with started(tmp_path, **settings) as (_, wire):
+async def test_a_refused_reset_changes_nothing(tmp_path, joining, resetting, code) -> None:
+    async with started(tmp_path) as (_, wire):
         member = await static_member(wire, "g", **joining)
         assert (await reset(wire, 2, **resetting))[0] == code
         assert (await member.heartbeat(wire), await committed(wire, "g")) == (0, (-1, ""))

@@ -77,7 +77,6 @@ async def reassign(node, replicas=None, *, version=1, client_id="test", is_gatew
         api_version=version,
         client_id=client_id,
         is_gateway=is_gateway,
-        require_feature=lambda _: None,
     )
     topic = ReassignableTopic(name="topic-1", partitions=[ReassignablePartition(replicas=replicas)])
     node.proposed.clear()

@@ -1,4 +1,4 @@
-"""Changing and describing users: Kafka's errors, the feature level, snapshots, and other nodes."""
+"""Changing and describing users: Kafka's errors, snapshots, and other nodes."""
 
 from __future__ import annotations
 
@@ -59,11 +59,6 @@ async def test_each_user_gets_its_own_outcome(tmp_path):
         assert await described(wire) == {"ada": [(1, 4096), (2, 8192)]}
         assert await altered(wire, deletions=[("ada", 1)]) == {"ada": "NONE"}
         assert await described(wire, "ada", "twice") == {"ada": [(2, 8192)], "twice": ErrorCode.RESOURCE_NOT_FOUND}
-
-
-async def test_users_need_their_feature_level(tmp_path):
-    async with running_node(tmp_path, feature_level_max=3) as node, await Wire.to(node) as wire:
-        assert await altered(wire, [upsertion("ada")]) == {"ada": "UNSUPPORTED_VERSION"}
 
 
 async def test_a_snapshot_keeps_the_users_and_one_without_a_user_ends_its_sessions(tmp_path):

@@ -99,15 +99,13 @@ def test_each_api_with_a_handler_has_kafkas_range(version: int) -> None:
     assert offered.error_code == 0
 
 
-@pytest.mark.parametrize(("level", "in_force"), [(3, {}), (4, FEATURES)])
-def test_features_are_finalized_once_all_nodes_have_them(level: int, in_force: dict[str, int]) -> None:
+def test_features_are_finalized() -> None:
     node = FakeNode()
-    node.image.feature_level = level
     offered = answer(api_versions, hello(), node, 4)
     supported = {each.name: (each.min_version, each.max_version) for each in offered.supported_features}
     finalized = {each.name: each.max_version_level for each in offered.finalized_features}
     assert (supported["metadata.version"], supported["group.version"]) == ((7, 33), (0, 1))
-    assert finalized == {"metadata.version": 33, **in_force}
+    assert finalized == {"metadata.version": 33, **FEATURES}
     assert offered.finalized_features_epoch == node.image.applied_index
 
 

@@ -8,7 +8,6 @@ from support.timing.long_leases import LONG_LEASES
 from support.wire.group_members import commit, committed, join_request, loaded, make_coordinator
 
 from walrusmq import Acl
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.protocol.errors import ErrorCode
@@ -78,11 +77,6 @@ async def test_an_empty_group_takes_either_protocol(tmp_path):
         refused = await beat(wire)
         assert (refused.error_code, "aren't consumers" in refused.error_message) == (ErrorCode.GROUP_ID_NOT_FOUND, True)
         assert await listed(wire) == [("g", "classic", "CompletingRebalance")]
-
-
-async def test_a_cluster_with_older_nodes_refuses_the_protocol(tmp_path):
-    async with running_node(tmp_path, feature_level_max=Feature.REPLICATION.level) as node, await Wire.to(node) as wire:
-        assert (await beat(wire)).error_code == ErrorCode.UNSUPPORTED_VERSION
 
 
 async def test_a_pattern_follows_the_rights_of_its_member(tmp_path):

@@ -165,15 +165,6 @@ async def test_a_protected_topic_is_deleted_only_after_its_protection_is_lifted(
         assert await admin.list_topics() == []
 
 
-async def test_protection_is_refused_while_older_nodes_could_ignore_it(tmp_path: Path) -> None:
-    async with running_node(tmp_path, feature_level_max=5) as node, Admin(node.bootstrap_servers) as admin:
-        await admin.create_topic("t")
-        configs = {"walrus.deletion.protection": "true"}
-        for change in (admin.create_topic("u", configs=configs), admin.alter_configs("t", configs)):
-            with pytest.raises(BrokerError, match="needs feature level 6"):
-                await change
-
-
 @pytest.mark.parametrize(
     ("partitions", "is_reserved", "code"), [(1, True, ErrorCode.INVALID_REQUEST), (2, True, 0), (1, False, 0)]
 )

@@ -11,7 +11,6 @@ import pytest
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.describe_configs import describe_configs
 from walrusmq.broker.metadata.commands import AUTO_REPLICAS
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
@@ -84,11 +83,7 @@ class Asker:
         node = SimpleNamespace(
             settings=settings,
             registry=None,
-            image=SimpleNamespace(
-                topics_by_name=topics,
-                nodes=registered,
-                supports=lambda feature: feature.level <= Feature.REPLICATION.level,
-            ),
+            image=SimpleNamespace(topics_by_name=topics, nodes=registered),
             me=NodeIdentity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
         )
         connection = SimpleNamespace(local_host="127.0.0.1", local_port=9092)

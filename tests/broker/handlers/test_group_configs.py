@@ -4,9 +4,8 @@ import pytest
 from support.nodes.embedded import Wire, running_node
 
 from walrusmq.broker.metadata import appliers
-from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.group_configs import SESSION_TIMEOUT, number
@@ -45,14 +44,14 @@ async def test_a_groups_config_needs_no_group_and_survives_a_restart(tmp_path):
         assert await shown(wire) == ("45000", DEFAULT_SOURCE, [])
 
 
-def image_at(level):
+def new_image():
     image = ClusterImage()
-    image.feature_level = level
+    image.feature_level = FEATURE_LEVEL
     return image
 
 
-def plan(name, value, group="g", operation=Operation.SET, level=Feature.GROUP_CONFIGS.level, **settings):
-    planner = ConfigPlanner(image_at(level), Settings(**settings), 1)
+def plan(name, value, group="g", operation=Operation.SET, **settings):
+    planner = ConfigPlanner(new_image(), Settings(**settings), 1)
     return planner.plan(Alteration(GROUP, group, [Change(name, operation, value)]))
 
 
@@ -75,8 +74,8 @@ def test_a_wrong_value_is_refused(name, value, more):
         plan(name, value, **more)
 
 
-@pytest.mark.parametrize("more", [{"group": ""}, {"group": "g" * 256}, {"level": Feature.REPLICATION.level}])
-def test_a_config_needs_a_valid_group_id_and_nodes_that_know_such_configs(more):
+@pytest.mark.parametrize("more", [{"group": ""}, {"group": "g" * 256}])
+def test_a_config_needs_a_valid_group_id(more):
     with pytest.raises(InvalidRequest):
         plan(SESSION_TIMEOUT, "50000", **more)
 
@@ -87,7 +86,7 @@ def test_a_stored_value_is_held_within_bounds_that_have_changed():
 
 def test_only_so_many_groups_can_have_configs(monkeypatch):
     monkeypatch.setattr(appliers, "MAX_GROUPS_WITH_CONFIGS", 1)
-    image, configs = image_at(Feature.GROUP_CONFIGS.level), [NamedValue(name=SESSION_TIMEOUT, value="50000")]
+    image, configs = new_image(), [NamedValue(name=SESSION_TIMEOUT, value="50000")]
     image.apply(1, SetConfigs(resource_type=GROUP, name="g", configs=configs))
     image.apply(2, SetConfigs(resource_type=GROUP, name="g", configs=configs))
     with pytest.raises(PolicyViolation):

@@ -298,12 +298,8 @@ async def test_only_a_follower_with_readers_gets_frames_without_batches(
     assert (len(near), leader._watchers) == (4, {})
 
 
-@pytest.mark.parametrize(
-    "given", [{"feature_level_max": 7}, {"replica_selector_class": "org.apache.kafka.common.replica.LeaderSelector"}]
-)
-async def test_the_leader_serves_everybody_while_reads_from_followers_are_off(
-    tmp_path: Path, given: dict[str, Any]
-) -> None:
+async def test_the_leader_serves_everybody_while_reads_from_followers_are_off(tmp_path: Path) -> None:
+    given = {"replica_selector_class": "org.apache.kafka.common.replica.LeaderSelector"}
     async with replicated_topic(tmp_path, 2, racks="ab", fsync="never", **given) as nodes:
         await nodes.create(LEADER, NEAR)
         await nodes.put(b"first")

@@ -11,7 +11,6 @@ from support.wire.group_members import commit, join_request, loaded, make_coordi
 
 from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
 from walrusmq.broker.groups.share.share_state import RecordState, ShareKey, StoredRun
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound
 from walrusmq.protocol.messages import alter_share_group_offsets as alters
@@ -142,13 +141,6 @@ async def test_an_id_belongs_to_one_type_of_group(tmp_path):
         assert (await wire.ask(SyncGroupRequest(group_id="g"), 3)).error_code == ErrorCode.UNKNOWN_MEMBER_ID
         assert (await delete_group(wire), await commit(wire, "g", 1)) == (0, 0)
         assert (await beat(wire)).error_code == await alter(wire, 0) == ErrorCode.GROUP_ID_NOT_FOUND
-
-
-async def test_a_cluster_with_older_nodes_stores_no_share_group(tmp_path):
-    async with running_node(tmp_path, feature_level_max=Feature.REPLICATION.level) as node, await Wire.to(node) as wire:
-        await create_topic(wire, "t")
-        await make_coordinator(wire)
-        assert (await beat(wire)).error_code == await alter(wire, 0) == ErrorCode.UNSUPPORTED_VERSION
 
 
 async def test_a_leader_on_another_node_keeps_its_state_when_the_coordinator_moves(tmp_path):

@@ -11,6 +11,7 @@ from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.refusals import NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, StoreLineage
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.protocol.errors import InvalidRequest, OffsetOutOfRange, PolicyViolation
 
 T = topic_id(1)
@@ -204,7 +205,7 @@ def test_only_so_many_names_have_configs_but_those_can_still_change(monkeypatch,
 @pytest.mark.parametrize(("old", "new"), [(6, 6), (6, 7), (7, 8)])
 def test_the_step_to_balanced_placement_makes_the_coordinators_partitions_automatic(old, new):
     applied = cluster(old)
-    for number, name in enumerate([appliers.OFFSETS_TOPIC, appliers.TRANSACTIONS_TOPIC, "t"], 1):
+    for number, name in enumerate([OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "t"], 1):
         command = create(number)
         command.name = name
         applied.apply(command)

@@ -1,25 +1,23 @@
 """When a node raises the cluster's feature level."""
 
 import pytest
-from support.metadata.image_commands import register
 
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, UnregisterNode
-from walrusmq.broker.metadata.feature_levels import FeatureLevels, highest_level, raise_level_past_dead_nodes
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.feature_levels import FeatureLevels, highest_level
+from walrusmq.broker.metadata.features import LOWEST_LEVEL
 from walrusmq.broker.metadata.profiles import NodeProfile
 from walrusmq.protocol.errors import RequestTimedOut
 
 PROFILE = NodeProfile(protections=["authorizer"])
-PROFILES_LEVEL = Feature.CLUSTER_SETTINGS.level
 
 
 def test_a_node_offers_no_level_that_it_does_not_know():
-    assert [highest_level(held_at) for held_at in (None, 3, 99)] == [FEATURE_LEVEL, 3, FEATURE_LEVEL]
+    assert [highest_level(held_at) for held_at in (None, 10, 99)] == [FEATURE_LEVEL, 10, FEATURE_LEVEL]
 
 
 @pytest.mark.parametrize(
     ("nodes", "highest", "profile"),
-    [(1, 99, PROFILE), (1, PROFILES_LEVEL, PROFILE), (1, PROFILES_LEVEL - 1, None), (2, 99, None)],
+    [(1, 99, PROFILE), (1, LOWEST_LEVEL, PROFILE), (2, 99, None)],
 )
 async def test_a_start_raises_the_level_at_once_and_a_single_node_adds_its_profile(bench, nodes, highest, profile):
     bench.build(nodes, level=1)
@@ -67,19 +65,3 @@ async def test_a_raise_that_fails_at_the_start_is_tried_again_until_the_stop(ben
         await levels.stop()
         bench.register(2)
     assert await bench.after(10) == ([] if is_stopped else ["1 propose SetFeatureLevel"])
-
-
-@pytest.mark.parametrize(("live_level", "level"), [(5, 5), (99, FEATURE_LEVEL)])
-async def test_dead_nodes_that_hold_the_level_back_stay_dead_and_keep_all_else(bench, live_level, level):
-    image = bench.build(level=1).image
-    for node_id, highest in {1: live_level, 2: 2, 3: level}.items():
-        bench.apply(register(node_id, highest_feature_level=highest, rack="east"))
-    bench.kill(2)
-    bench.kill(3)
-    before = image.nodes[2]
-
-    await raise_level_past_dead_nodes(image, bench.parts.proposer)
-    node = image.nodes[2]
-    assert bench.diary() == ["0 propose RegisterNode", "0 propose EndSession", "0 propose SetFeatureLevel"]
-    assert (image.feature_level, node.highest_feature_level, node.is_live) == (level, level, False)
-    assert (node.rack, node.listeners, node.software_version) == ("east", before.listeners, before.software_version)

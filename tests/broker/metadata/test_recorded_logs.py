@@ -44,7 +44,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
             f"node {node.id}": {"run_id": node.run_id.hex(), "losses": node.losses, "is_leaving": node.is_leaving}
             for node in image.nodes.values()
         }
-    if image.supports(Feature.SECURITY):
+    if image.feature_level >= 4:
         facts |= {"acls": list(image.acls.rules), "decoy_key": image.users.decoy_key, "store": image.store[:3]}
         facts |= {f"quotas {json.dumps(entity)}": limits for entity, limits in image.quotas.items()}
         facts |= {f"group {name}": configs for name, configs in image.group_configs.items()}

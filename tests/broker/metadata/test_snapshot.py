@@ -13,8 +13,9 @@ from support.metadata.image_commands import Applied, compact, create, register, 
 
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.snapshot import LEVEL_1_VERSION, SavedImage, UnreadableSnapshot
+from walrusmq.broker.metadata.snapshot import SavedImage, UnreadableSnapshot, _saved_image
 from walrusmq.protocol.codec import codec
+from walrusmq.runtime.timing.time_slicer import run_to_end
 
 MANY_PARTITIONS = 20_000
 MAX_LOAD_S = 3.0
@@ -76,7 +77,7 @@ def test_a_newer_version_is_rejected_with_advice() -> None:
 def test_segments_in_a_version_0_snapshot_count_as_never_compacted() -> None:
     applied = Applied(register(1), create(1))
     applied.apply(roll(applied.image))
-    saved, _ = codec(SavedImage, LEVEL_1_VERSION).decode(applied.image.snapshot(), 2)
+    saved = run_to_end(_saved_image(applied.image))
     again = ClusterImage.restore(b"\0\0" + codec(SavedImage, 0).encode(saved))
     assert again.snapshot() == applied.image.snapshot()
     ((_, _, partition),) = again.partitions()
@@ -86,7 +87,7 @@ def test_segments_in_a_version_0_snapshot_count_as_never_compacted() -> None:
 def test_nodes_in_a_version_1_snapshot_count_as_live() -> None:
     applied = Applied(register(1), register(2), EndSession(node_id=2, incarnation=2))
     assert [node.is_live for node in ClusterImage.restore(applied.image.snapshot()).nodes.values()] == [True, False]
-    saved, _ = codec(SavedImage, LEVEL_1_VERSION).decode(Applied(register(1), register(2)).image.snapshot(), 2)
+    saved = run_to_end(_saved_image(Applied(register(1), register(2)).image))
     again = ClusterImage.restore(b"\0\1" + codec(SavedImage, 1).encode(saved))
     assert [node.is_live for node in again.nodes.values()] == [True, True]
 

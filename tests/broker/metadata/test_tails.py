@@ -12,6 +12,7 @@ from support.metadata.image_check import check_image
 from support.metadata.image_commands import Applied, compact, create, register, roll, topic_id
 
 from walrusmq.broker.metadata.commands import (
+    FEATURE_LEVEL,
     EndSession,
     ForgetTails,
     MoveLogStart,
@@ -22,7 +23,6 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     SetHolders,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key, tail_key
@@ -56,7 +56,7 @@ def ranges(applied):
 @pytest.fixture
 def applied():
     """Node 2 leads a partition whose open segment has two tails."""
-    setup = register(1), register(2), SetFeatureLevel(level=Feature.TAILS.level), ClaimStore(folder=FOLDER, floor=40)
+    setup = register(1), register(2), SetFeatureLevel(level=FEATURE_LEVEL), ClaimStore(folder=FOLDER, floor=40)
     second = tail(10, 15, crossing_aborts=(Abort(7, 3, 11),), transactions=(OpenTransaction(8, 0, 12),))
     return Applied(*setup, create(assigned=(2,)), record(tail(0, 10)), record(second))
 

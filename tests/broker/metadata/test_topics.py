@@ -165,13 +165,6 @@ def test_new_partitions_go_to_the_live_nodes_that_lead_the_fewest() -> None:
     assert Counter(node.image.led_counts) + Counter(leaders) == {1: 3, 2: 3, 3: 3}
 
 
-def test_several_replicas_wait_for_the_feature_level() -> None:
-    node = FakeNode()
-    node.join(2)
-    assert code(wanted(replicas=2), node) is ErrorCode.INVALID_REPLICATION_FACTOR
-    assert code(by_hand((0, [1, 2])), node) is ErrorCode.INVALID_REPLICA_ASSIGNMENT
-
-
 def test_an_existing_topic_is_refused_whatever_else_is_wrong() -> None:
     assert code(wanted("t", 0), with_topics("t")) is ErrorCode.TOPIC_ALREADY_EXISTS
 
@@ -254,13 +247,10 @@ def test_one_request_creates_a_bounded_number_of_partitions() -> None:
         check_partition_total([wanted(partitions=MAX_PARTITIONS_PER_REQUEST), by_hand((0, [1]))], settings)
 
 
-@pytest.mark.parametrize("level", [1, Feature.REPLICATION.level])
-def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_replicas(level: int) -> None:
+def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_replicas() -> None:
     node = FakeNode(offsets_topic_replication_factor=3, default_replication_factor=3, min_insync_replicas=2)
-    if level > 1:
-        node.apply(SetFeatureLevel(level=level))
     command = plan(wanted("__consumer_offsets", replicas=-1), node)
-    assert (command.copies, command.partitions[0].assigned) == (3 if level > 1 else 1, [1])
+    assert (command.copies, command.partitions[0].assigned) == (3, [1])
 
 
 def test_more_replicas_than_nodes_need_a_setting_that_the_refusal_names() -> None:

@@ -14,8 +14,8 @@ from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPl
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.own_profile import profile_of
 from walrusmq.broker.metadata.values_in_effect import pins_before_removal
-from walrusmq.broker.migrations.old_defaults import keep_cluster_values
 from walrusmq.broker.restore import new_image
+from walrusmq.broker.restore.cluster_values import keep_cluster_values
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.config_rows import _setting_row
 from walrusmq.broker.settings.scopes import CLUSTER_SYNONYM

@@ -19,7 +19,6 @@ from walrusmq import Acl
 from walrusmq.broker.handlers import produce as produce_handler
 from walrusmq.broker.monitoring import clients
 from walrusmq.broker.server import client_activity
-from walrusmq.cli.doctor.client_checks import check_applications
 from walrusmq.cli.doctor.command import diagnose
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, ShareConsumer
 from walrusmq.client.admin.admin import Writing
@@ -121,28 +120,32 @@ async def test_the_clients_of_all_nodes_are_listed_through_a_gateway_and_its_lin
         assert {(each.client_id, each.node) for each in await admin.list_clients(group="g")} == {("behind", 2)}
 
 
+async def new_producers(node) -> list[str]:
+    findings = await diagnose(Servers(node.bootstrap_servers))
+    return [found.what.partition(": 10 ")[0] for found in findings if "new producer" in found.what]
+
+
 @pytest.mark.parametrize(("requests", "records", "is_named"), [(1, 1, True), (2, 1, False), (1, 2, False)])
 async def test_doctor_names_a_program_that_connects_for_each_record(tmp_path, requests, records, is_named) -> None:
     async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("t")
         for number in range(clients.CLOSED_ONE_RECORD_CONNECTIONS):
-            assert await check_applications(admin) == []
+            assert await new_producers(node) == []
             async with await Wire.to(node) as wire:
                 wire.client_id = f"producer-{number}"
                 for _ in range(requests):
                     await wire.ask(produce("t", batch_of(*[b""] * records)), 9)
         await until(lambda: all(each.client_id != wire.client_id for each in node.listener.connections))
         named = "client producer-9 of User:ANONYMOUS at 127.0.0.1 makes a new producer for each record"
-        assert [each.what.partition(": 10 ")[0] for each in await check_applications(admin)] == [named] * is_named
+        assert await new_producers(node) == [named] * is_named
 
 
 @pytest.mark.parametrize("case", ["stuck", "moving", "caught up", "no new records", "just started", "only a marker"])
 async def test_doctor_names_a_group_only_if_its_members_do_not_move_while_its_lag_grows(tmp_path, monkeypatch, case):
     pause = pausable(monkeypatch)
-    async with running_node(tmp_path) as node, await Wire.to(node) as wire, AsyncExitStack() as stack:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         await make_coordinator(wire)
-        admin = await stack.enter_async_context(Admin(node.bootstrap_servers))
 
         async def write() -> None:
             await wire.ask(produce("t", encode_batch([Record(0, node.clock.now_ms(), None, b"", ())])), 9)
@@ -166,12 +169,10 @@ async def test_doctor_names_a_group_only_if_its_members_do_not_move_while_its_la
         assert await commit(wire, "g", offset + (case == "moving"), **member) == 0
         if case != "no new records":
             await write()
-        concerns = await check_applications(admin)
-        from_node = [found for found in await diagnose(Servers(node.bootstrap_servers)) if "hasn't moved" in found.what]
+        concerns = [found for found in await diagnose(Servers(node.bootstrap_servers)) if "hasn't moved" in found.what]
 
     if case == "no new records":
-        assert "while records wait: t-0 at offset 0" in from_node.pop().what
-    assert from_node == concerns
+        assert "while records wait: t-0 at offset 0" in concerns.pop().what
 
     what = "group g has members, but hasn't moved for a minute while its lag grows: t-0 at offset 0"
     assert [each.what for each in concerns] == [f"{what}. Its client is test at 127.0.0.1"] * (case == "stuck")

@@ -11,7 +11,6 @@ from support.nodes.reports import Viewer, services_of
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, AssignPartition, MarkLeaving
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.monitoring import own_findings
 from walrusmq.broker.monitoring.busy_clients import describe_load
 from walrusmq.broker.monitoring.catching_up import CHECKING, CatchingUp, MissingReplicas, lacking_on
@@ -411,17 +410,9 @@ async def test_the_nodes_that_partitions_wait_for_are_named_once(bench):
     assert (await bench.after(0.6), node.watch.outage, len(asyncio.all_tasks())) == ([], "", 1)
 
 
-@pytest.mark.parametrize(
-    ("nodes", "level", "topics", "waits"),
-    [
-        (2, Feature.REPLICATION.level, 1, True),
-        (1, FEATURE_LEVEL, 1, False),
-        (2, 2, 1, False),
-        (2, FEATURE_LEVEL, 0, False),
-    ],
-)
-async def test_only_a_cluster_that_may_have_replicas_is_waited_for(bench, nodes, level, topics, waits):
-    bench.build(nodes, level=level)
+@pytest.mark.parametrize(("nodes", "topics", "waits"), [(2, 1, True), (1, 1, False), (2, 0, False)])
+async def test_only_a_cluster_that_may_have_replicas_is_waited_for(bench, nodes, topics, waits):
+    bench.build(nodes)
     if topics:
         bench.create("t", 1)
     watch = Returning(bench).watch

@@ -8,7 +8,6 @@ import pytest
 from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.metadata.commands import DeleteTopic, SetHolders
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
@@ -106,7 +105,6 @@ class Leader(list):
         ({}, {"age_s": 110}, "10 seal t"),
         ({}, {"position": SEALED_BYTES}, "60 seal t"),
         ({"remote_storage_seal_ms": 70_000}, {}, "70 seal t"),
-        ({"remote_storage_seal_ms": 70_000, "level": Feature.TAILS.level - 1, **TAILS}, {}, "70 seal t"),
         ({"remote_storage_seal_ms": 0}, {}, None),
         ({}, {"position": 0}, None),
         ({}, {"high_position": 0}, None),

@@ -11,7 +11,6 @@ from support.external.buckets import MemoryBucket
 from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.store_claim import ClaimStore, MissFolder, segment_key, tail_key
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.object_store import claim, downloads, old_folders, turns
@@ -125,14 +124,13 @@ async def test_a_claim_writes_the_owner_a_label_and_a_turn_and_keeps_three_turns
 @pytest.mark.parametrize(
     ("case", "error", "why"),
     [
-        ("level", Rejected, f"it needs feature level {Feature.OBJECT_STORE.level}, and the cluster is at "),
         ("owned", Rejected, f"{URL} belongs to another cluster ('x'). If this node replaces one whose disk is lost"),
         ("metadata", StoreError, "it isn't claimed yet: late"),
         ("gone", StoreError, "the store is gone"),
     ],
 )
 async def test_why_a_store_cannot_be_claimed(bench, monkeypatch, case, error, why):
-    store = Store(bench, monkeypatch, **{"level": Feature.OBJECT_STORE.level - 1} if case == "level" else {})
+    store = Store(bench, monkeypatch)
     store.objects, store.is_gone = {"owner": b" x\n"} if case == "owned" else {}, case == "gone"
     bench.refusals = [RequestTimedOut("late")] if case == "metadata" else []
 

@@ -457,14 +457,6 @@ async def test_a_topic_that_leaves_the_store_drops_its_tails(tmp_path, bucket):
         await until(lambda: not tails(node))
 
 
-async def test_below_its_feature_level_a_cluster_seals(tmp_path, bucket):
-    async with tailing(tmp_path, bucket, feature_level_max=5) as node:
-        node.settings.remote_storage_seal_ms = 50  # as if it were the default
-        await put([node], "t", b"a")
-        await until(lambda: sealed(node) and sealed(node)[0].stored_key)
-        assert not any("/tails/" in key for key in bucket.objects)
-
-
 @pytest.mark.parametrize(
     ("given", "tails_ms", "within_ms"),
     [

@@ -7,7 +7,6 @@ from support.nodes.scripted_leaders import NOT_LEADER, STORED, TIMED_OUT, Stage,
 from support.timing.clocks import pausable
 from support.waiting import until
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.partitions import batch_forwarder
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
@@ -111,20 +110,18 @@ async def test_lanes_take_turns_while_a_leader_has_all_the_requests_that_it_may(
 
 
 @pytest.mark.parametrize(
-    ("senders", "feature_level", "max_partitions", "requests"),
+    ("senders", "max_partitions", "requests"),
     [
-        ((1, 1, 1), Feature.BATCHED_FORWARDING.level, 3, [[0, 1, 2]]),
-        ((1, 1, 1), Feature.BATCHED_FORWARDING.level, 2, [[0, 1], [2]]),
-        ((1, 2, 1), Feature.BATCHED_FORWARDING.level, 3, [[0, 2], [1]]),
-        ((1, 1, 1), Feature.BATCHED_FORWARDING.level - 1, 3, [[0], [1], [2]]),
+        ((1, 1, 1), 3, [[0, 1, 2]]),
+        ((1, 1, 1), 2, [[0, 1], [2]]),
+        ((1, 2, 1), 3, [[0, 2], [1]]),
     ],
 )
-async def test_the_partitions_of_one_sender_share_a_request_if_all_nodes_can_read_that(
-    monkeypatch: pytest.MonkeyPatch, senders: tuple[int, ...], feature_level: int, max_partitions: int,
-    requests: list[list[int]],
-) -> None:  # fmt: skip
+async def test_the_partitions_of_one_sender_share_a_request(
+    monkeypatch: pytest.MonkeyPatch, senders: tuple[int, ...], max_partitions: int, requests: list[list[int]]
+) -> None:
     monkeypatch.setattr(batch_forwarder, "MAX_PARTITIONS", max_partitions)
-    stage = Stage(feature_level)
+    stage = Stage()
     for partition, sender in enumerate(senders):
         stage.forward(0, partition, sender)
     await stage.settle()

@@ -47,7 +47,6 @@ async def test_each_part_names_its_partition_its_epoch_and_an_index_at_which_its
         [(part.topic_id, part.partition, part.leader_epoch, part.applied_index) for part in asked.parts]
         for asked in stage.asked[:2]
     ] == [[(TOPIC_ID, 2, 3, 40), (OTHER_TOPIC_ID, 0, 4, 40)], [(TOPIC_ID, 2, 4, 50)]]
-    assert stage.asked[1].request.partitions == [], "older nodes read only the top-level fields"
     assert stage.asked[1].timeout_ms == TIMEOUT_MS
 
 
@@ -61,7 +60,7 @@ async def test_a_handed_over_batch_keeps_its_sender_and_its_origin(origin):
     await stage.settle()
     await stage.answer(STORED)
 
-    (message,) = stage.asked[0].request.batches
+    (message,) = stage.asked[0].parts[0].batches
     assert (message.records, message.sender, origin_of(message)) == (queued.batch, 33, origin)
     assert message.is_marker == (origin_of(message) is MARKER) == (origin is MARKER)
     assert (stage.requests, stage.codes) == ([[2]], [STORED])

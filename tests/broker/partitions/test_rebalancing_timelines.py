@@ -7,7 +7,6 @@ import pytest
 from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import BalanceProgress
 from walrusmq.broker.partitions.rebalancing import Rebalancing
@@ -193,16 +192,11 @@ async def test_replicas_move_in_the_background_and_no_more_are_planned_until_the
 
 
 @pytest.mark.parametrize(
-    ("assigned", "has_kept_leaders", "level", "asks"),
-    [((1, 2), False, 7, True), ((1, 2, 3), False, 7, False), ((1, 2, 3), True, 7, True), ((1, 2), True, 6, False)],
+    ("assigned", "has_kept_leaders", "asks"),
+    [((1, 2), False, True), ((1, 2, 3), False, False), ((1, 2, 3), True, True)],
 )
-async def test_the_disks_are_asked_for_only_if_there_is_a_choice(
-    bench, monkeypatch, assigned, has_kept_leaders, level, asks
-):
-    assert Feature.BALANCED_PLACEMENT.level == 7
-    planned = Planned(
-        bench, monkeypatch, Plan(has_data_moved=True), assigned=assigned, level=level, log_segment_delete_delay_ms=500
-    )
+async def test_the_disks_are_asked_for_only_if_there_is_a_choice(bench, monkeypatch, assigned, has_kept_leaders, asks):
+    planned = Planned(bench, monkeypatch, Plan(has_data_moved=True), assigned=assigned, log_segment_delete_delay_ms=500)
     planned.has_kept_leaders = has_kept_leaders
     await planned.run(3.5)
     assert [(may_relieve, bool(held)) for may_relieve, held in planned.seen] == [

@@ -9,12 +9,11 @@ import pytest
 from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
-from walrusmq.broker.metadata.commands import AllocateProducerIds, DeleteTopic, RaiseFloors, RolloverSegment
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import DeleteTopic, RaiseFloors, RolloverSegment
 from walrusmq.broker.metadata.floors import EPOCH_MS, offset_beyond
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.partitions import found_segments
-from walrusmq.broker.partitions.found_segments import MAX_FAILURES, MOVE_ADVICE, SKIPPED_PRODUCER_IDS, StartupRepair
+from walrusmq.broker.partitions.found_segments import MAX_FAILURES, MOVE_ADVICE, StartupRepair
 from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.segments.restarts.verdict import Finding, FolderVerdict
 from walrusmq.segments.rollover_reason import RolloverReason
@@ -29,8 +28,8 @@ class Folder:
 
     is_restored = False
 
-    def __init__(self, bench, *logs, nodes=1, level=None, **configs):
-        self.bench, self.logs = bench.build(nodes, **{"level": level} if level else {}), set(logs)
+    def __init__(self, bench, *logs, nodes=1, **configs):
+        self.bench, self.logs = bench.build(nodes), set(logs)
         bench.create("t", 1, **configs)
         bench.roll("t")
         self.opener = self.background = self.files = self.folders = self.resources = self
@@ -262,32 +261,9 @@ async def test_floors_are_raised_and_the_start_waits_for_the_clocks_next_epoch(b
     (warning,) = await folder.start(Finding.COPIED_METADATA)
 
     assert warning == f"{COPIED} (metadata): no partition depends on this node alone{MOVE_ADVICE}"
-    assert ([command.keeps_folder for command in bench.proposed], folder.repair.lacks_floors) == (
-        [controller == 2],
-        False,
-    )
+    assert [command.keeps_folder for command in bench.proposed] == [controller == 2]
     assert (bench.parts.clock.now_ms() + 1) % EPOCH_MS <= 2
     assert bench.time.elapsed_s <= 0.625
-
-
-async def test_an_old_cluster_skips_producer_ids_now_and_gets_its_floors_and_epochs_later(bench):
-    folder = Folder(bench, level=Feature.EXPLICIT_EPOCHS.level - 1)
-    await folder.start(Finding.COPIED_METADATA)
-    skip = bench.proposed[0]
-    assert (type(skip), skip.count // SKIPPED_PRODUCER_IDS, folder.repair.lacks_floors) == (
-        AllocateProducerIds,
-        1,
-        True,
-    )
-
-    bench.create("closed", 1)
-    led = SimpleNamespace(get=lambda topic, index: "t-0" if topic == topic_id(1) else None)
-    rollovers = SimpleNamespace(begin=lambda *both: asyncio.create_task(bench.noting("roll", 1)(both[0], both[1].name)))
-    bench.at(2, setattr, bench.image, "feature_level", Feature.EXPLICIT_EPOCHS.level)
-
-    lines = await bench.during(folder.repair.raise_floors_later(led, rollovers))
-    assert untimed(lines) == ["propose RaiseFloors", "roll t-0 RECOVERY", "done"]
-    assert ([int(float(line.split()[0])) for line in lines], folder.repair.lacks_floors) == ([2, 2, 3], False)
 
 
 @pytest.mark.parametrize("is_restored", [False, True])

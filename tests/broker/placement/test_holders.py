@@ -8,7 +8,6 @@ from random import Random
 import pytest
 from support.seeds import seeds
 
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.holders import Shortage, in_sync_nodes, shortage
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
 from walrusmq.broker.metadata.members import DRAINING
@@ -109,7 +108,6 @@ COMPACTED = LogConfig(compaction=Compaction())
 def test_a_partition_that_moves_keeps_its_racks(holders, facts, passed_over, wanted):
     facts = {"nodes": 6, "racks": "abcabc", "copies": 2, "leader": 4, "assigned": (4, 5)} | facts
     image, partition, segment = world(holders, **facts)
-    image.feature_level = FEATURE_LEVEL
 
     assert set(wanted_holders(image, partition, segment, COMPACTED, passed_over=passed_over)) == wanted
 
@@ -139,7 +137,6 @@ def test_no_move_costs_a_live_replica_or_a_rack_and_the_moves_end(seed):
             leader=chance.choice(nodes),
             assigned=tuple(chance.sample(nodes, copies)),
         )
-        image.feature_level = FEATURE_LEVEL
         partition.is_automatic = True
         config = chance.choice([LogConfig(), COMPACTED])
         given_up = dead[: chance.randint(0, 2)]
@@ -182,7 +179,6 @@ def test_an_empty_segment_stays_on_a_leaving_node_while_no_other_can_take_it():
 )
 def test_a_missing_rack_gets_its_replica_on_the_emptiest_able_node_once_the_cluster_has_settled(options, wanted):
     image, partition, segment = world((1, 2, 3), racks="aaabb")
-    image.feature_level = FEATURE_LEVEL
     assert wanted_holders(image, partition, segment, LogConfig(), **options) == wanted
 
 

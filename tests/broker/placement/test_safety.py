@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 from support.metadata.made_up_images import image_with
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.placement.holders import allowed_crowding, emergency_holders, nearest_first, placement_key
 from walrusmq.broker.placement.safety import Safety
 from walrusmq.segments.log_config import LogConfig
@@ -75,20 +74,17 @@ def test_a_lost_rack_is_made_up_for_by_its_holder_or_else_by_its_neighbour(facts
 
 
 @pytest.mark.parametrize(
-    ("assigned", "rotates", "is_balanced", "count", "pairs"),
+    ("assigned", "rotates", "count", "pairs"),
     [
-        ((1, 4, 7), True, True, 3, 0),
-        ((1, 4, 7), True, True, 4, 1),
-        ((1, 4, 7), True, False, 3, 2),
-        ((1, 4, 7), True, False, 1, 0),
-        ((1, 2, 4), True, True, 3, 1),
-        ((1, 2, 3), True, True, 3, 2),
-        ((1, 2, 3), False, True, 3, 3),
+        ((1, 4, 7), True, 3, 0),
+        ((1, 4, 7), True, 4, 1),
+        ((1, 2, 4), True, 3, 1),
+        ((1, 2, 3), True, 3, 2),
+        ((1, 2, 3), False, 3, 3),
     ],
 )
-def test_sealed_replicas_may_be_as_close_as_the_assigned_nodes(assigned, rotates, is_balanced, count, pairs):
+def test_sealed_replicas_may_be_as_close_as_the_assigned_nodes(assigned, rotates, count, pairs):
     image = image_with(nodes=7, racks="aaabbbc", assigned=assigned)
-    image.feature_level = Feature.BALANCED_PLACEMENT.level - (not is_balanced)
     assert allowed_crowding(image, image.partition(bytes(16), 0), LogConfig(rotates=rotates), count) == pairs
 
 

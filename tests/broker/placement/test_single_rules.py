@@ -7,7 +7,6 @@ import pytest
 from support.metadata.image_commands import topic_id
 
 from walrusmq.broker.metadata.commands import MarkBalanced, MarkLeaving, NewPartition
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.placement import balance, relief
 from walrusmq.broker.placement.balance import Balance, Move, Plan
@@ -23,8 +22,8 @@ from walrusmq.broker.placement.members import (
     with_replicas,
 )
 from walrusmq.broker.placement.new_partitions import (
+    check_replicas,
     checked_nodes,
-    checked_replicas,
     new_partition,
     places_of_more_partitions,
     places_of_new_topic,
@@ -149,23 +148,19 @@ def pools_of(bench, reports, kept=()):
     return run_to_end(collect_pools(bench.image, bench.parts.settings, reports, kept))
 
 
-@pytest.mark.parametrize(
-    ("level", "pooled"),
-    [
-        (Feature.BALANCED_PLACEMENT.level, {"rotating": [1, 2], "compacted": [3], OFFSETS_TOPIC: [6]}),
-        (Feature.BALANCED_PLACEMENT.level - 1, {"rotating": [1, 2], OFFSETS_TOPIC: [6]}),
-        (Feature.REPLICATION.level - 1, {"rotating": [1, 2]}),
-    ],
-)
-def test_which_partitions_the_balancer_may_move(bench, level, pooled):
-    bench.build(level=level)
+def test_which_partitions_the_balancer_may_move(bench):
+    bench.build()
     for number, (is_automatic, configs) in enumerate([(1, {}), (0, {}), (1, COMPACTED), (0, COMPACTED), (1, PINNED)]):
         create(bench, f"t{number}", 1, is_automatic=is_automatic, **configs)
     create(bench, OFFSETS_TOPIC, 1)
     create(bench, "reassigned", 2).former_assigned = (3,)
 
     pools = pools_of(bench, disks()).by_name
-    assert {name: [each.topic_id[-1] for each in pool] for name, pool in pools.items()} == pooled
+    assert {name: [each.topic_id[-1] for each in pool] for name, pool in pools.items()} == {
+        "rotating": [1, 2],
+        "compacted": [3],
+        OFFSETS_TOPIC: [6],
+    }
     assert [key[0][-1] for key in run_to_end(fixed_partitions(bench.image, bench.parts.settings, 1))] == [3, 4, 5, 6]
 
 
@@ -405,20 +400,13 @@ def test_new_partitions_go_round_the_willing_nodes_from_the_idlest(bench, change
 
 
 def test_requested_replicas_and_nodes_are_checked_and_only_live_ones_write_first(bench):
-    image, settings = (
-        bench.build(level=Feature.REPLICATION.level - 1, allow_fewer_replicas=False).image,
-        bench.parts.settings,
-    )
-    assert (checked_replicas(image, settings, 1), checked_nodes((3,), image)) == (1, [3])
-    for factor, why in [(2, "copies need"), (3, "copies need"), (4, "only 3 broker")]:
-        with pytest.raises(InvalidReplicationFactor, match=why):
-            checked_replicas(image, settings, factor)
-    for nodes, why in [
-        ([], "empty"),
-        ([1, 2, 2], "broker 2 more than once"),
-        ([1, 7], "broker 7, but"),
-        ([1, 2], "Several"),
-    ]:
+    image, settings = bench.build(allow_fewer_replicas=False).image, bench.parts.settings
+    check_replicas(image, settings, 3)
+    with pytest.raises(InvalidReplicationFactor, match="only 3 broker"):
+        check_replicas(image, settings, 4)
+
+    assert checked_nodes((3, 1), image) == [3, 1]
+    for nodes, why in [([], "empty"), ([1, 2, 2], "broker 2 more than once"), ([1, 7], "broker 7, but")]:
         with pytest.raises(InvalidReplicaAssignment, match=why):
             checked_nodes(nodes, image)
 

@@ -13,7 +13,6 @@ from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.coordination.state_log import UnknownOutcome
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.registry import coordinator
 from walrusmq.broker.registry.errors import Code
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
@@ -222,18 +221,6 @@ async def test_an_unfit_topic_takes_no_change(node, partitions, policy):
     async with Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("_schemas", partitions=partitions, configs={"cleanup.policy": policy})
     assert await Asker(node).send(*NEW) == Code.STORE_FAILED
-
-
-async def test_an_older_cluster_forwards_nothing_but_its_leader_answers(node, client, registry, monkeypatch):
-    async def another_node(_):
-        return 2
-
-    with monkeypatch.context() as patch:
-        patch.setattr(node.image, "feature_level", Feature.REGISTRY_FORWARDING.level - 1)
-        assert await client.send(*DELETE) == 2
-
-        replace_once(registry.shards.log, "leader_for", patch, another_node)
-        assert await client.send(*DELETE) == Code.FORWARDING_FAILED
 
 
 @pytest.fixture

@@ -8,7 +8,6 @@ import pytest
 from support.metadata.image_commands import compact, move, topic_id
 
 from walrusmq.broker.metadata.commands import DeleteTopic, MarkLeaving, MoveLogStart
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.repair import inventory
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.kept_logs import KeptLogs
@@ -27,10 +26,10 @@ class Node:
 
     topic_id, index, topic, is_restored, is_busy = ONE, 0, "t", False, False
 
-    def __init__(self, bench, monkeypatch, logs, holders=(1,), *, level=None, **facts):
-        self.bench, self.logs = bench.build(**{"level": level} if level else {}), dict(logs)
+    def __init__(self, bench, monkeypatch, logs, holders=(1,), **facts):
+        self.bench, self.logs = bench.build(), dict(logs)
         self.sealed = bench.create("t", 2).partitions[0].sealed
-        bench.roll("t", **{"confirmed_by": []} if level else {})
+        bench.roll("t")
         self.sealed[0] = replace(self.sealed[0], holders=holders, **facts)
 
         self.transfers = self.local = self.stored = self.resources = self.searches = self.folders = self.files = self
@@ -149,7 +148,6 @@ WHOLE = {(1, 0): 1000}
         ({(1, 0): 999}, {}, {}, [short(999), "0 repair some with None"]),
         ({}, {}, {}, [short(0), "0 repair nothing with None"]),
         ({}, {}, {"has_given_up": True}, ["0 repair nothing with None"]),
-        ({}, {"level": Feature.REPLICATION.level - 1}, {}, []),
         (WHOLE | {(1, 4): 0}, {}, {}, ["0 remove (1, 4)"]),
         (WHOLE | {(1, 4): 2000}, {}, {}, ["40 remove (1, 4)"]),
         ({(1, 0): 1001, (1, 4): 1000}, {"generation": 4}, {}, ["0 undo with 0", GONE[0]]),
@@ -294,10 +292,9 @@ async def test_a_log_is_kept_for_a_transfer_until_that_has_lost_its_point(bench,
     assert node.kept.segments() == []
 
 
-@pytest.mark.parametrize("obstacle", [None, "given up", "old level", "not held"])
+@pytest.mark.parametrize("obstacle", [None, "given up", "not held"])
 async def test_damage_that_a_reader_reports_is_repaired_once(bench, node_with, obstacle):
-    level = Feature.REPLICATION.level - 1 if obstacle == "old level" else None
-    node = node_with({} if obstacle == "not held" else WHOLE, (2,) if obstacle == "not held" else (1,), level=level)
+    node = node_with({} if obstacle == "not held" else WHOLE, (2,) if obstacle == "not held" else (1,))
     node.has_given_up = obstacle == "given up"
 
     answers = [node.inventory.report_corruption(node, node.sealed[0], "a bit") for _ in range(2)]

@@ -7,7 +7,6 @@ import asyncio
 import os
 from contextlib import AsyncExitStack
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 from support.nodes.embedded_clusters import again, leading, three_nodes
@@ -26,13 +25,9 @@ from support.nodes.sealed_replicas import (
 from support.seeds import seeds
 from support.waiting import PATIENCE_S
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.placement.relief import ReplicaMove
-from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
-from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import InvalidRequest, ReplicaNotAvailable, RequestTimedOut, UnknownTopicId
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
+from walrusmq.protocol.errors import InvalidRequest, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
@@ -229,17 +224,13 @@ class Story:
                 assert response.written_ms == pytest.approx(log_of(node, segment).stat().st_mtime * 1000, abs=1)
 
     async def send_outdated_requests(self):
-        """A former leader's request changes no file. Nor does a push to a node that has the segment."""
+        """A former leader's request changes no file."""
         for segment in self.segments:
             for node in self.nodes:
                 request = HoldSegmentRequest(**self.name(segment), version=segment.version - 1)
                 response = await self.ask(node, request)
                 assert response.error_code
                 assert not response.is_held
-
-                generation = 0 if node.node_id in segment.holders else 1
-                push = CopySegmentRequest(**self.name(segment), generation=generation, file="log", data=b"other")
-                assert (await self.ask(node, push)).error_code == InvalidRequest.code
 
     async def play(self):
         await create(self.nodes)
@@ -260,42 +251,3 @@ class Story:
 async def test_no_batch_is_lost_while_a_holder_has_it_and_the_replicas_return_to_order(virtual_time, tmp_path, seed):
     async with AsyncExitStack() as stack, three_nodes(tmp_path, **GIVEN) as nodes:
         await Story(seed, nodes, stack).play()
-
-
-@pytest.mark.parametrize("seed", seeds(2, 50))
-async def test_a_node_is_probed_once_for_each_start_and_only_if_its_level_leaves_a_doubt(seed):
-    """Nodes restart with any release and level, and are out of reach at times."""
-    chance = Random(seed)
-    nodes = {}
-
-    def restart(node_id, incarnation):
-        level = Feature.REPLICATION.level + chance.choice([-1, -1, -1, 0, 1])
-        is_in_doubt = level < Feature.REPLICATION.level
-        is_old = is_in_doubt and chance.random() < 0.5
-        nodes[node_id] = SimpleNamespace(
-            incarnation=incarnation, highest_feature_level=level, is_old=is_old, is_in_doubt=is_in_doubt
-        )
-
-    async def call_peer(node_id, request, timeout_ms):
-        node = nodes[node_id]
-        assert node.is_in_doubt
-        assert request == CopySegmentRequest()
-        if not is_reachable:
-            raise TransportError("no route")
-
-        node.is_in_doubt = False
-        if node.is_old:
-            raise UnknownTopicId("there is no such topic")
-
-    before_replication = BeforeReplication(SimpleNamespace(image=SimpleNamespace(nodes=nodes)), None, None, call_peer)
-    for step in range(200):
-        node_id = chance.randint(1, 3)
-        is_reachable = chance.random() < 0.7
-        if node_id not in nodes or chance.random() < 0.3:
-            restart(node_id, step)
-
-        if nodes[node_id].is_in_doubt and not is_reachable:
-            with pytest.raises(RequestTimedOut):
-                await before_replication.can_transfer(node_id)
-        else:
-            assert await before_replication.can_transfer(node_id) is not nodes[node_id].is_old

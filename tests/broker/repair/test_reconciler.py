@@ -30,10 +30,7 @@ from support.waiting import until
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions.partition_sizes import ReplicaSize
 from walrusmq.broker.repair import repair_space
-from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
-from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
 
 pytestmark = pytest.mark.medium
@@ -166,52 +163,6 @@ async def test_a_single_node_runs_none_of_it(tmp_path):
         await create([node])
         await write_segment([node])
         assert node.partitions.repair.started is None
-
-
-async def test_before_the_upgrade_is_complete_a_spread_partition_is_gathered_and_compacted(tmp_path):
-    async with three_nodes(tmp_path, feature_level_max=1, log_cleaner_backoff_ms=20, **SETTINGS) as nodes:
-        one, two, _ = nodes
-        await create(nodes, leader=2, cleanup_policy="compact")
-        async with await Wire.to(two) as wire:
-            await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"old"), Record(1, 5, b"k", b"new")])), 9)
-        await roll(nodes, "t", 1)
-        await until(lambda: one.metrics.compactions and not logs_of(two))
-        assert (one.image.feature_level, sealed(one)[0].generation, holders(one)) == (1, 1, [{1}])
-        assert await consume(one, 1) == [b"new"]
-
-
-async def test_a_segment_that_an_earlier_release_sends_is_taken_only_if_it_is_whole(tmp_path):
-    async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
-        one, two, _ = nodes
-        await create(nodes)
-        await write_segment(nodes)
-        data, topic_id = content(log_of(one)), one.image.topics_by_name["t"].id
-
-        async def send(**fields):
-            request = CopySegmentRequest(topic_id=topic_id, segment_id=sealed(one)[0].id, **fields)
-            return (await one.cluster.request(2, request, 5000)).error_code
-
-        assert await send(file="log", data=data[:100]) == 0
-        assert await send(is_complete=True) == CorruptMessage.code
-        assert await send(file="log", position=100, data=data[100:]) == 0
-        assert await send(file="index", data=b"not needed") == 0
-        assert await send(is_complete=True) == 0
-        assert content(log_of(two)) == data
-
-
-async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_path, monkeypatch):
-    async def refuse(*_):
-        raise UnknownTopicId("there is no such topic")
-
-    monkeypatch.setattr(BeforeReplication, "store_pushed", refuse)
-    async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
-        copies = nodes[0].partitions.repair()
-        await create(nodes, leader=2, cleanup_policy="compact")
-        async with await Wire.to(nodes[1]) as wire:
-            await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"value")])), 9)
-        await roll(nodes, "t", 1)
-        await until(lambda: copies.changes.before_replication._can_transfer and not any(copies.reconciler._repairs))
-        assert (holders(nodes[0]), copies.transfers.kept.segments()) == ([{2}], [])
 
 
 async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_replicas(tmp_path, monkeypatch):

@@ -9,10 +9,8 @@ from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.commands import AssignPartition, DeleteTopic, NamedValue, ResourceType, SetConfigs
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.placement.relief import ReplicaMove
-from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.kept_logs import KeptLogs
 from walrusmq.broker.repair.reconciler import Reconciler
@@ -32,17 +30,15 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 from walrusmq.runtime.disk.disk_space import EXHAUSTED_BYTES, FULL_BYTES, DiskSpace
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.log.partition_folder import LOG
-from walrusmq.segments.log_config import Compaction, LogConfig
+from walrusmq.segments.log_config import LogConfig
 
 T = topic_id(1)
 FIRST = SegmentName(T, 0, 1)
-OLD = Feature.REPLICATION.level - 1
 
 
 class Leader:
@@ -56,8 +52,7 @@ class Leader:
         self.local = SimpleNamespace(run=lambda *_: asyncio.sleep(0))
         self.hold = print
 
-        self.before = BeforeReplication(bench.parts, None, self, self._call)
-        self.changes = HolderChanges(bench.parts, self, self.before, self._call, lambda _: self.config)
+        self.changes = HolderChanges(bench.parts, self, self._call, lambda _: self.config)
         self.reconciler = Reconciler(bench.parts, self.changes, Takers(bench.parts, self._call), lambda _: self.config)
 
     async def _call(self, node_id, request, timeout_ms, here=None):
@@ -65,7 +60,7 @@ class Leader:
             self.bench.note(f"disk of {node_id}")
             return DescribeNodeResponse(disk_free_bytes=1 << 40, disk_total_bytes=1 << 40)
 
-        verb = "probe" if isinstance(request, CopySegmentRequest) else "verify" if request.must_verify else "hold"
+        verb = "verify" if request.must_verify else "hold"
         self.bench.note(f"{verb} {node_id}")
         await asyncio.sleep(0.25)
         answer = self.refusals[node_id].pop(0) if self.refusals.get(node_id) else True
@@ -239,23 +234,6 @@ async def test_rotating_segments_go_to_the_emptiest_nodes_unless_they_are_urgent
     assert untimed(await leader.run(20)).count("disk of 1") == counts
     if counts:
         assert sorted(max(each) for each in leader.holders) == [4, 4, 4, 5, 5, 5]
-
-
-@pytest.mark.parametrize(("answer", "holder"), [(True, 1), (InvalidRequest("unknown"), 2), (TransportError("gone"), 1)])
-async def test_before_replication_a_segment_moves_only_between_nodes_that_can_copy_it(bench, answer, holder):
-    bench.build(level=OLD).create("t", 2)
-    bench.register(2, highest_feature_level=OLD)
-    bench.register(1, highest_feature_level=Feature.REPLICATION.level)
-    bench.roll("t", 1, confirmed_by=[], members=[2])
-    leader = Leader(bench, LogConfig(compaction=Compaction()))
-    leader.refusals = {2: [answer]}
-
-    probes = ["probe 2"] * (1 + isinstance(answer, TransportError))
-    assert untimed(await leader.run(10)) == probes + ["verify 1", "propose MoveSegment"] * (holder == 1)
-    assert (leader.holders, await leader.before.can_transfer(2), bench.diary()) == ([{holder}], holder == 1, [])
-
-    bench.register(2, highest_feature_level=OLD)
-    assert await bench.during(leader.before.can_transfer(2)) == ["0 probe 2", "0.25 done: True"]
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import DeleteTopic
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.replication import drops
 from walrusmq.broker.replication.drops import Drops
 from walrusmq.protocol.errors import RequestTimedOut
@@ -88,9 +87,9 @@ async def test_absent_followers_are_dropped_if_enough_stay(bench, monkeypatch, r
     assert [command.drops[0].min_members for command in bench.proposed] == [2] * bool(dropped)
 
 
-@pytest.mark.parametrize("obstacle", ["level", "shutdown", "deleted", "deposed", "rack readers", "sealing"])
+@pytest.mark.parametrize("obstacle", ["shutdown", "deleted", "deposed", "rack readers", "sealing"])
 async def test_what_rules_a_drop_out(bench, monkeypatch, obstacle):
-    leader = Leader(bench, monkeypatch, **{"level": Feature.DROPS.level - 1} if obstacle == "level" else {})
+    leader = Leader(bench, monkeypatch)
     leader.first.lost, leader.first.is_open = {4}, obstacle != "sealing"
     leader.is_leading, leader.has_rack_readers = obstacle != "deposed", obstacle == "rack readers"
     if obstacle == "shutdown":

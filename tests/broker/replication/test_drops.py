@@ -149,19 +149,16 @@ async def test_a_node_that_has_just_restarted_stands_in_for_the_next_that_stops(
         assert nodes.partition().open.members == (1, 2)
 
 
-@pytest.mark.parametrize("given", [{"drain_on_stop_ms": 0}, {"feature_level_max": 8}])
 @pytest.mark.slow
-async def test_a_node_stops_at_once_if_it_is_told_to_or_may_be_rolled_back(
-    tmp_path: Path, given: dict[str, int]
-) -> None:
-    async with replicated_topic(tmp_path, **given) as nodes:
+async def test_a_node_stops_at_once_if_it_is_told_to(tmp_path: Path) -> None:
+    async with replicated_topic(tmp_path, drain_on_stop_ms=0) as nodes:
         await nodes.create(1, 2, 3)
         await nodes[3].drain()
         assert nodes.partition().open.members == (1, 2, 3)
 
         await nodes.pop(3).stop()
         await nodes.has_members(1, 2)
-        assert bool(nodes.partition().open.dropped_members) == ("feature_level_max" not in given)
+        assert nodes.partition().open.dropped_members
 
 
 @pytest.mark.slow
@@ -282,7 +279,6 @@ async def test_a_leader_drops_only_absent_followers_and_only_while_enough_member
         assert planned(third_lags, third_is_gone) == [3]
         assert planned(third_lags, third_is_gone, second_stops) is None
 
-        assert planned(second_stops, (leader.image, "feature_level", 8)) is None
         assert planned(second_stops, (leader.lifecycle, "phase", Phase.SHUTTING_DOWN)) is None
         assert planned(second_stops, (moves.Moves, "may_strand_readers", lambda *_: True)) is None
 

@@ -9,7 +9,6 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import DeleteTopic, Drop, DropFollowers, Loss, MoveLogStart
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.floors import ORIGIN_MS
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -335,16 +334,15 @@ EXPIRED = [
 
 
 @pytest.mark.parametrize(
-    ("is_full", "age_ms", "level", "then"),
+    ("is_full", "age_ms", "then"),
     [
-        (True, 2000, Feature.DISCARDS.level, EXPIRED),
-        (True, 2000, Feature.DISCARDS.level - 1, [f"{WAITS}: few"]),
-        (True, 500, Feature.DISCARDS.level, [f"{WAITS}: few"]),
-        (False, 2000, Feature.DISCARDS.level, [f"{WAITS}: few"]),
+        (True, 2000, EXPIRED),
+        (True, 500, [f"{WAITS}: few"]),
+        (False, 2000, [f"{WAITS}: few"]),
     ],
 )
-async def test_on_a_full_disk_a_segment_that_has_expired_is_discarded(bench, monkeypatch, is_full, age_ms, level, then):
-    bench.build(level=level).create("t", 3, 1, 2)
+async def test_on_a_full_disk_a_segment_that_has_expired_is_discarded(bench, monkeypatch, is_full, age_ms, then):
+    bench.build().create("t", 3, 1, 2)
     bench.kill(3)
     member = Member(bench, monkeypatch)
     member.is_full, member.age_ms, member.config = is_full, age_ms, LogConfig(retention_ms=1000)

@@ -10,7 +10,7 @@ from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.object_store.lineage import StalePartition
 from walrusmq.broker.restore.from_tails import use_tails
-from walrusmq.broker.restore.staleness import is_gap_recovered
+from walrusmq.broker.restore.survey import _is_gap_recovered
 from walrusmq.segments.segment import Abort, OpenSegment, OpenTransaction, SealedSegment
 
 #: Each segment has this many offsets, and each offset takes one byte.
@@ -121,4 +121,4 @@ def test_a_transaction_in_the_open_segment_stays_open():
 def test_a_stale_partition_is_whole_only_with_unchanged_objects_for_its_gap(changes, end_offset, is_recovered):
     chain = partition([replace(sealed(number, "whole"), **changes.get(number, {})) for number in range(1, 5)])
     stale = StalePartition("t", 0, as_of_ms=0, first_offset=10, end_offset=end_offset)
-    assert is_gap_recovered(stale, chain, UNREADABLE) == is_recovered
+    assert _is_gap_recovered(stale, chain, UNREADABLE) == is_recovered

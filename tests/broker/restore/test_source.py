@@ -29,6 +29,7 @@ from support.waiting import until
 from support.wire.transactional_producer import TransactionalProducer
 
 from walrusmq.broker.data_folder import DataFolderError
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.object_store.bucket import ObjectArchived, Refused, Throttled
 from walrusmq.broker.restore import retrying_bucket
 from walrusmq.broker.restore.check import check_store
@@ -43,6 +44,17 @@ async def refusal(folder, name, **given):
         async with restored_node(folder, name, **given):
             pass
     return str(raised.value)
+
+
+def as_at_level_8(folder):
+    for path in folder.glob("bucket/*/snapshots/*[0-9][0-9][0-9]"):
+        content, keys = decoded_snapshot(path.read_bytes())
+        image = ClusterImage.restore(content.image())
+        image.feature_level = 8
+        image.cluster_values = {}
+        for node in image.nodes.values():
+            node.profile = None
+        path.write_bytes(encoded_snapshot(keys, image.snapshot(), content.description))
 
 
 def as_an_earlier_release_wrote_them(folder):
@@ -105,9 +117,10 @@ async def test_a_command_that_is_left_in_a_service_file_never_goes_back_in_time(
 )
 async def test_topics_keep_the_old_nodes_defaults_from_before_level_9(tmp_path, given, is_earlier, configs):
     settings = {**QUICK, "remote_storage_url": url_of(tmp_path), "log_retention_ms": -1, "log_segment_bytes": 5_000_000}
-    async with running_node(tmp_path / "old", feature_level_max=8, **settings) as old, await Wire.to(old) as wire:
+    async with running_node(tmp_path / "old", **settings) as old, await Wire.to(old) as wire:
         await create_topic(wire, "t")
         await put([old], "t", b"from 1970")
+    as_at_level_8(tmp_path)
     if is_earlier:
         as_an_earlier_release_wrote_them(tmp_path)
     async with restored_node(tmp_path, **given) as new:

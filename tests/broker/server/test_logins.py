@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.users import Users
 from walrusmq.broker.monitoring.node_metrics import new_metrics
 from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.server import logins as logins_module
-from walrusmq.broker.server.logins import FAILURE_BURST, FAILURES_PER_S, OTHER_HALF_S, Logins, TooManyLogins
+from walrusmq.broker.server.logins import FAILURE_BURST, FAILURES_PER_S, Logins, TooManyLogins
 from walrusmq.broker.server.mechanisms import Refused, ScramExchange
 from walrusmq.broker.server.refused_clients import USUAL_ATTEMPTS, RefusedClients
 from walrusmq.broker.settings import Settings
@@ -298,38 +298,3 @@ async def test_any_number_of_failures_is_forgiven_soon(logins):
 
     await asyncio.sleep(0.1 * FAILURE_BURST / FAILURES_PER_S)
     assert await wait_s(logins, "guesser", is_right=True) == 0
-
-
-@pytest.mark.parametrize(
-    ("mechanisms", "changed", "warns"),
-    [
-        (("SCRAM-SHA-256", "SCRAM-SHA-512"), SHA_512, True),
-        (("SCRAM-SHA-512",), SHA_512, False),
-        (("PLAIN",), SHA_512, False),
-        (("PLAIN",), SHA_256, True),
-        (("OAUTHBEARER",), SHA_256, False),
-    ],
-)
-@with_skipped_waits
-async def test_an_unchanged_credential_is_reported_only_if_it_lets_in(logins, caplog, mechanisms, changed, warns):
-    change(logins, mechanisms=mechanisms)
-    logins.credentials_changed("ada", {changed})
-    await asyncio.sleep(OTHER_HALF_S + 1)
-
-    assert ["can still log in" in line for line in caplog.messages] == [True] * warns
-
-
-@with_skipped_waits
-async def test_that_report_waits_for_the_last_change_and_not_beyond_a_stop(logins, caplog):
-    for _ in range(2):
-        logins.credentials_changed("ada", {SHA_256})
-        await asyncio.sleep(OTHER_HALF_S - 1)
-    assert caplog.messages == []
-
-    await asyncio.sleep(2)
-    assert len(caplog.messages) == 1
-
-    logins.credentials_changed("ada", {SHA_512})
-    await logins.stop()
-    await asyncio.sleep(OTHER_HALF_S + 1)
-    assert len(caplog.messages) == 1

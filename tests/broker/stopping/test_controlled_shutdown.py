@@ -74,16 +74,6 @@ async def test_a_stop_that_ends_the_majority_changes_neither_leaders_nor_members
         assert voter.image.is_live(1)
 
 
-async def test_older_nodes_arent_told_of_a_stop_that_ends_the_majority(tmp_path):
-    async with replicated_topic(tmp_path, 2, feature_level_max=9) as nodes:
-        await nodes.create(1, 2)
-        await nodes.put(b"a")
-        voter = nodes.pop(1)
-        await voter.drain()
-        await voter.stop()
-        assert (voter.image.is_stopping(1), nodes.partition().open.id) == (False, 1)
-
-
 async def test_a_node_that_exits_first_stays_a_member_until_a_majority_is_back(tmp_path):
     async with replicated_topic(tmp_path, replica_rejoin_ms=1) as nodes:
         await nodes.create(3, 1, 2)
@@ -103,7 +93,7 @@ async def test_a_node_that_exits_first_stays_a_member_until_a_majority_is_back(t
 
 
 async def test_a_follower_that_vanishes_unmarked_stays_a_member_until_a_majority_is_back(tmp_path, monkeypatch):
-    async with replicated_topic(tmp_path, feature_level_max=9) as nodes:
+    async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3)
         await nodes.put(b"a")
         leader = nodes[1]

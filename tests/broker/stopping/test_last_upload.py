@@ -397,29 +397,6 @@ def test_a_long_list_of_names_is_cut(monkeypatch):
 
 
 @pytest.mark.slow
-async def test_at_level_9_a_node_keeps_voting_while_a_slower_one_uploads(tmp_path, monkeypatch, caplog):
-    caplog.set_level("DEBUG", "walrusmq.store")
-    monkeypatch.setattr(last_upload, "QUIET_S", PATIENCE_S)
-    async with stored_cluster(tmp_path, 2, feature_level_max=9) as nodes:
-        voter, slow = nodes.values()
-        await nodes.create(2, walrus_rotation="off", retention_ms="-1")
-        await nodes.put(b"a")
-
-        stop = asyncio.create_task(terminate(nodes, 1))
-        await until(lambda: voter._stop.last_upload().is_over)
-        assert not slow.store.resources.lease.is_paused  # an older node wouldn't understand the request
-
-        await terminate(nodes, 2)
-        monkeypatch.setattr(last_upload, "QUIET_S", 0)
-        await stop
-
-    assert await checked(tmp_path) == ([], False)
-    assert "takes no part" not in caplog.text  # as after a command that this level refuses
-    async with restored_node(tmp_path) as new:
-        assert await values(new) == [b"a"]
-
-
-@pytest.mark.slow
 async def test_a_partition_that_had_no_time_to_move_doesnt_wait_for_the_last_upload(tmp_path, monkeypatch):
     monkeypatch.setattr("walrusmq.broker.stopping.sequence.MARK_S", PATIENCE_S)
     monkeypatch.setattr(partition_mover, "IN_USE_MS", 3_600_000)

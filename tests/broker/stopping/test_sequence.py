@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import pytest
 
 from walrusmq.broker.lifecycle import Phase
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.stopping import controlled_shutdown, draining, last_upload, sequence
 from walrusmq.protocol.errors import BrokerNotAvailable
@@ -124,10 +123,6 @@ PREPARATIONS = {
     "a futile drain before an upload": (
         {"is_drained": False, "has_store": True, **DRAIN},
         ["0 DRAINING: drain 20", "3 DRAINING: mark 0.4", "3 DRAINING: other marks 1", "3 STOPPING: mark 0.4", "3 done"],
-    ),
-    "a futile drain among older nodes": (
-        {"is_drained": False, "has_store": True, "level": Feature.LAST_UPLOADS.level - 1, **DRAIN},
-        ["0 DRAINING: drain 20", "3 STOPPING: mark 0.4", "3 done"],
     ),
 }
 

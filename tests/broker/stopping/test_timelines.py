@@ -9,7 +9,6 @@ from support.nodes.bench import untimed
 
 from walrusmq.broker.cluster.majority import Majority
 from walrusmq.broker.lifecycle import Phase
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.stopping.controlled_shutdown import ControlledShutdown
 from walrusmq.broker.stopping.draining import Drain, count_dependent_partitions
@@ -372,18 +371,6 @@ async def test_moves_end_at_once_when_the_others_cant_go_on(bench, partitions, o
     bench.at(0.505, OBSTACLES[obstacle], partitions)
     assert await bench.during(controlled.move_all(6)) == ["0 propose MarkStopping", "0.51 done"]
     assert await bench.during(controlled.move_all(6)) == ["0 done"]
-
-
-@pytest.mark.parametrize(
-    ("nodes", "level", "marks", "moves"),
-    [(3, Feature.DROPS.level - 1, 0, 0), (3, Feature.DROPS.level, 0, 1), (1, Feature.LAST_UPLOADS.level, 0, 0)],
-)
-async def test_a_node_tells_of_its_stop_only_to_nodes_that_understand_it(bench, nodes, level, marks, moves):
-    controlled = Partitions(bench.build(nodes, level=level)).controlled()
-    await controlled.mark(1)
-    assert len(bench.proposed) == marks
-    await controlled.move_all(1)
-    assert len(bench.proposed) == moves
 
 
 async def test_a_slow_mark_goes_on_in_the_background_until_the_node_stops(bench, partitions):

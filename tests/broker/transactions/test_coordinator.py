@@ -34,7 +34,6 @@ from walrusmq.protocol.errors import (
     ProducerFenced,
     TransactionalIdNotFound,
 )
-from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -497,16 +496,6 @@ async def test_bad_ids_and_timeouts_and_too_many_partitions_are_refused(
         assert set(await producer.add("wide", *range(200))) == {ErrorCode.POLICY_VIOLATION}
         assert [await producer.write("t", b"a"), await producer.write("wide", b"a")] == [0, ErrorCode.POLICY_VIOLATION]
         assert await producer.commit() == 0
-
-
-@pytest.mark.parametrize(("level", "code", "features"), [(3, ErrorCode.UNSUPPORTED_VERSION, []), (4, 0, [2])])
-async def test_transactions_need_feature_level_4(tmp_path: Path, level: int, code: int, features: list[int]) -> None:
-    async with node_with_topic(tmp_path, feature_level_max=level) as (_, wire):
-        found = await wire.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["x"]), 4)
-        assert [found.coordinators[0].error_code, await TransactionalProducer(wire).init()] == [code, code]
-        versions = await wire.ask(ApiVersionsRequest(client_software_name="a", client_software_version="1"), 3)
-        levels = [each.max_version_level for each in versions.finalized_features if each.name == "transaction.version"]
-        assert levels == features
 
 
 async def test_a_member_cant_commit_for_another_members_partition_even_at_its_current_epoch(tmp_path):

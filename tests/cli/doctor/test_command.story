@@ -78,51 +78,21 @@ $ doctor
 | a broker may open only 0 files here
 | a broker may open 4,096 files here
 
-## Old nodes make no findings, so the command judges their reports
->>> start(group_initial_rebalance_delay_ms=0); topic("t", 3); topic("quiet")
->>> for index in range(3):
-...     await send("t", "ab", index, ago_s=100)
->>> send("t", "c", 1); send("t", "c", 2); send("quiet", "a", ago_s=100); till = await transaction("till", ("quiet", 0))
->>> till.send_offsets_to_transaction({TopicPartition("t", 0): 1}, "other"); _ = await member("billing", "t")
->>> unmoved = [
-...     UnmovedOffsets(group_id="billing", topic="t", indexes=[0, 1, 2], offsets=[0, 1, 2]),
-...     UnmovedOffsets(group_id="billing", topic="gone", indexes=[0], offsets=[0]),
-...     UnmovedOffsets(group_id="other", topic="t", indexes=[2], offsets=[0]),
-... ]
->>> def old():
+## An old transaction and a silent node are named
+>>> start(); topic("quiet"); till = await transaction("till", ("quiet", 0))
+>>> def plain():
 ...     roomy()
-...     alter("DescribeCluster", is_diagnosed=False, port_security=[], clock_ms=-1)
-...     alter("DescribeCluster", unmoved=unmoved, unmoved_since_ms=1769860740000)
->>> old(); alter("DescribeTransactions", transaction_start_time_ms=1769860000000)
+...     alter("DescribeCluster", port_security=[], clock_ms=-1)
+>>> plain(); alter("DescribeTransactions", transaction_start_time_ms=1769860000000)
 $ doctor
 | warning  the transaction of till has held readers back for 800 s, in quiet
 |          `walrusmq transactions describe till -b 127.0.0.1:19091` shows it, and `walrusmq transactions abort till -b 127.0.0.1:19091` ends it
-| warning  group billing has members, but hasn't moved for a minute while its lag grows: t-1 at offset 1. Its client is app at 127.0.0.1
-|          it may only be slow, so read its log first. If it fails at one record, `walrusmq groups skip billing -b 127.0.0.1:19091` shows the next records, and can skip one
-| warning  group other has members, but hasn't moved for a minute while its lag grows: t-2 at offset 0
-|          it may only be slow, so read its log first. If it fails at one record, `walrusmq groups skip other -b 127.0.0.1:19091` shows the next records, and can skip one
 | ok       walrusmq x.y.z on Python 3
 | ok       this installation can unpack gzip, lz4, snappy and zstd
 | ok       1 node of version x.y.z
 | ok       node 1 answers at 127.0.0.1:19091
 | ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
->>> old(); refuse("ListOffsets", "TOPIC_AUTHORIZATION_FAILED")
-$ doctor
-| warning  producers and groups weren't checked
-|          finding an offset of t-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
-| ok       walrusmq x.y.z on Python 3
-| ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version x.y.z
-| ok       node 1 answers at 127.0.0.1:19091
-| ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
->>> old(); alter("DescribeCluster", clients=ClientReport())
-$ doctor
-| ok       walrusmq x.y.z on Python 3
-| ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version x.y.z
-| ok       node 1 answers at 127.0.0.1:19091
-| ok       node 1 has 50.0 GiB free of 100.0 GiB in FOLDER/node-1
->>> old(); alter("DescribeCluster", state="silent")
+>>> plain(); alter("DescribeCluster", state="silent")
 $ doctor
 | problem  the cluster takes no records: it needs a majority of its 1 voter, and these are down: 1
 |          start the nodes that are down. If their disks are lost, stop a node that has kept its disk, and run `walrusmq node recover` on its folder. The others then join with empty folders, and without node.id

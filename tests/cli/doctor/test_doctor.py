@@ -105,12 +105,12 @@ def test_bench_reports_results_and_deletes_its_topic(broker: Broker, capsys: pyt
     assert "walrusmq-bench" not in capsys.readouterr().out
 
 
-def three(*, in_racks="   ", levels=(3, 3, 3), **counts):
+def three(*, in_racks="   ", levels=(11, 11, 11), **counts):
     details = [
         NodeDetails(node_id=at + 1, state="live", is_voter=True, rack=rack.strip(), highest_feature_level=level)
         for at, (rack, level) in enumerate(zip(in_racks, levels, strict=True))
     ]
-    return DescribeClusterResponse(details=details, copies=ReplicaDetails(**{"feature_level": 3} | counts))
+    return DescribeClusterResponse(details=details, copies=ReplicaDetails(**{"feature_level": 11} | counts))
 
 
 @pytest.mark.parametrize(
@@ -119,8 +119,8 @@ def three(*, in_racks="   ", levels=(3, 3, 3), **counts):
         (three(in_racks="aab"), "rack a has 2 of 3 voters", "three racks"),
         (three(in_racks="ab "), "these have none: 3", "broker.rack"),
         (three(in_racks="abc", segments_in_one_rack=2), "2 segments would lose all copies with one rack", "racks"),
-        (three(levels=(3, 2, 3), feature_level=2), "held back at 2 by node 2, so every segment has one", "upgrade"),
-        (three(feature_level=2), "held back at 2, although all nodes support 3", "feature.level.max"),
+        (three(levels=(11, 10, 11), feature_level=10), "held back at 10 by node 2", "upgrade"),
+        (three(feature_level=10), "held back at 10, although all nodes support 11", "feature.level.max"),
         (
             three(single_copy_topics=["a", "b"], single_copy_topic_count=9),
             "9 topics have only one copy: a, b and 7 more",
@@ -154,7 +154,9 @@ def test_a_node_that_has_long_been_dead_should_be_removed():
 
 def three_voters(*states: str, controller_id: int = 1) -> DescribeClusterResponse:
     details = [NodeDetails(node_id=number, state=state, is_voter=True) for number, state in enumerate(states, 1)]
-    return DescribeClusterResponse(controller_id=controller_id, details=details, copies=ReplicaDetails(feature_level=4))
+    return DescribeClusterResponse(
+        controller_id=controller_id, details=details, copies=ReplicaDetails(feature_level=11)
+    )
 
 
 @pytest.mark.parametrize(

@@ -123,7 +123,6 @@ def test_it_fails_if_a_consumer_commits_in_between(run, admin, monkeypatch, step
     assert admin.group_offsets("billing")[SECOND] == offset
 
 
-@pytest.mark.walrus(feature_level_max=5)
 def test_a_stopped_group_needs_no_live_reset_and_is_not_said_to_move(run, admin):
     assert "hasn't moved yet" in run("groups skip billing -p 1 -o 1 --wait 1").err
     assert admin.group_offsets("billing")[SECOND] == 2

@@ -115,13 +115,6 @@ $ balance pinned
 $ balance --all
 ! walrusmq balance: the topic pinned is pinned: set its walrus.rotation to on
 = exit 1
->>> from walrusmq.findings.placement import BALANCING_LEVEL; alter("DescribeCluster", feature_level=BALANCING_LEVEL - 1)
-$ balance prices
-! walrusmq balance: this needs feature level 7: upgrade all nodes, and unset feature.level.max
-= exit 1
->>> alter("DescribeCluster", feature_level=BALANCING_LEVEL)
-$ balance prices
-| prices: the cluster chooses its nodes
 >>> alter("DescribeCluster", details=[])
 $ balance prices
 ! walrusmq balance: this command needs WalrusMQ, and the broker is another kind, such as Kafka: use that one's tools

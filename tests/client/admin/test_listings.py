@@ -266,8 +266,8 @@ def test_reports_lack_the_shards_and_the_used_partitions_that_none_of_them_names
     assert lacking(image_with(dead=[1]), ListedShards()) == ([0], [])
 
 
-async def test_a_gateway_lists_all_groups_at_level_9(tmp_path: Path) -> None:
-    given = {"gateway_listen": "127.0.0.1:0", "feature_level_max": 9}
+async def test_a_gateway_lists_all_groups_after_a_move(tmp_path: Path) -> None:
+    given = {"gateway_listen": "127.0.0.1:0"}
     async with moving_groups(tmp_path, **given) as (nodes, _), await Wire.through(nodes[1]) as wire:
         await move(nodes, 2)
         assert sorted(group.group_id for group in (await wire.ask(ListGroupsRequest(), 0)).groups) == ["a", "b"]

@@ -32,7 +32,6 @@ async def streaming():
     """A leader's connection, and the follower at its other end."""
     nodes = leader, follower = await cluster(2, times=PATIENT)
     follower.answer = lambda request, peer: StreamBatchesResponse()
-    leader.transport.link_streams()
     await until(lambda: leader.transport.stream_to(2) is not None)
     yield leader.transport.stream_to(2), follower
     await stop_all(list(nodes))
@@ -90,7 +89,6 @@ async def unanswered(virtual_time):
     peer = RawAcceptor(Manner.GREETS)
     limits = TransportLimits(batches_frame_bytes=MAX_FRAME_BYTES, outstanding_requests=2)
     node = await Node(1, limits=limits, times=PATIENT_EXCEPT_IN_DOUBT).start()
-    node.transport.link_streams()
     node.meet({2: await peer.start()})
     await until(lambda: not node.transport.peers_impaired)
 

@@ -265,12 +265,6 @@ async def test_a_transport_reports_which_peers_are_connected_and_since_when(virt
     assert [transport.steady_s(each) for each in (2, 3)] == [pytest.approx(0.6, abs=0.05), None]
     assert [await transport.is_gone(each) for each in (2, 3, 4)] == [False, True, False]
 
-    for _ in range(2):
-        transport.link_streams()
-    assert (transport.peers_impaired, transport.steady_s(2)) == ([2, 3], None)
-
-    await asyncio.sleep(0.2)
-    assert (transport.peers_impaired, transport.steady_s(2)) == ([3], pytest.approx(0.2, abs=0.05))
     assert (transport.counters.connections_dialed, transport.counters.connections_lost) == (4, {})
     await stop_all([one, other])
 

@@ -14,7 +14,6 @@ from walrusmq.runtime.disk.whole_files import read_whole
 from walrusmq.segments.leader.sealing import SegmentGone, finish, seal
 from walrusmq.segments.log.producer_files import parse_producers
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.segment import OpenSegment
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -104,9 +103,7 @@ async def test_a_log_that_cannot_be_loaded_still_hands_its_producers_to_the_next
     assert "sealed without its indexes" in caplog.text
 
 
-@pytest.mark.parametrize("stores_sums", [False, True])
-async def test_a_large_log_gets_its_indexes_and_aborts_and_only_on_request_its_sums(store, stores_sums):
-    store.resources.callbacks = NodeCallbacks(stores_sums=lambda: stores_sums)
+async def test_a_large_log_gets_its_indexes_aborts_and_sums(store):
     image = Image()
     partition = a_partition(store, image)
     for _ in range(300):
@@ -116,7 +113,7 @@ async def test_a_large_log_gets_its_indexes_and_aborts_and_only_on_request_its_s
     await roll(partition, image)
 
     suffixes = {name.partition(".")[2] for name in store.files.listdir(partition.log.folder.path) if "1." in name}
-    assert suffixes == {"log", "index", "times", "aborts", *["sums"] * stores_sums}
+    assert suffixes == {"log", "index", "times", "aborts", "sums"}
 
 
 @pytest.mark.parametrize("failing_call", [None, "sync_folder"])

@@ -15,11 +15,9 @@ from walrusmq.segments.log.gaps import Gaps
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.running_sums import follow_sums
 from walrusmq.segments.log.scanner import SMALL_BATCH_BYTES, LogPlace, scan_log, small_batch_at
-from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.segment import EpochSpan
 
 FIRST_OFFSET, EPOCH = 10, 5
-STORING = NodeCallbacks(stores_sums=lambda: True)
 
 
 class Log:
@@ -172,10 +170,9 @@ async def checkpoint(partition):
     await resources.background.drained()
 
 
-@pytest.mark.parametrize("is_allowed", [False, True])
 @pytest.mark.parametrize("is_sealed", [False, True])
-async def test_sums_outlast_a_restart_only_if_their_file_is_allowed(tmp_path, skims, is_sealed, is_allowed):
-    store, image = a_store(tmp_path, callbacks=NodeCallbacks(stores_sums=lambda: is_allowed)), Image()
+async def test_sums_outlast_a_restart(tmp_path, skims, is_sealed):
+    store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image)
     await fill(partition)
     await checkpoint(partition)
@@ -184,11 +181,11 @@ async def test_sums_outlast_a_restart_only_if_their_file_is_allowed(tmp_path, sk
         await roll(partition, image)
     assert (len(read_all(partition)), skims) == (160, [])
     await store.stop()
-    assert len(list(tmp_path.rglob("*.sums"))) == is_allowed
+    assert len(list(tmp_path.rglob("*.sums"))) == 1
 
     store = a_store(tmp_path)
     partition = a_partition(store, image)
-    assert (len(read_all(partition)), len(skims)) == (160, 0 if is_allowed else 39)
+    assert (len(read_all(partition)), len(skims)) == (160, 0)
     await store.stop()
 
     partition.log.folder.remove_log(1, 0)
@@ -197,7 +194,7 @@ async def test_sums_outlast_a_restart_only_if_their_file_is_allowed(tmp_path, sk
 
 @pytest.mark.parametrize("content", [None, b"", b"odd", b"\xff" * 999], ids=["a folder", "empty", "torn", "ones"])
 async def test_a_useless_file_of_sums_hides_neither_records_nor_damage(tmp_path, content, caplog):
-    store, image = a_store(tmp_path, callbacks=STORING), Image()
+    store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image)
     await fill(partition)
     (log,) = tmp_path.rglob("*.log")
@@ -218,16 +215,14 @@ async def test_a_useless_file_of_sums_hides_neither_records_nor_damage(tmp_path,
     await store.stop()
 
 
-async def test_a_store_without_a_node_writes_no_sums_and_neither_does_a_log_of_large_batches(tmp_path):
-    for name, callbacks, size in ("plain", None, 8000), ("large", STORING, 9000):
-        (tmp_path / name).mkdir()
-        store = a_store(tmp_path / name, callbacks=callbacks)
-        partition = a_partition(store)
-        for _ in range(10):
-            append(partition, "x" * size)
-        await store.stop()
+async def test_a_log_of_large_batches_gets_no_sums(tmp_path):
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    for _ in range(10):
+        append(partition, "x" * 9000)
+    await store.stop()
 
-    assert (len(list(tmp_path.rglob("*.index"))), list(tmp_path.rglob("*.sums"))) == (2, [])
+    assert (len(list(tmp_path.rglob("*.index"))), list(tmp_path.rglob("*.sums"))) == (1, [])
 
 
 def test_the_sums_begin_anew_after_a_large_batch():

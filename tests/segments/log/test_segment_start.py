@@ -14,7 +14,6 @@ from support.seeds import seeds
 from support.segments.journaled import Journaled
 from support.segments.segment_stores import TOPIC_ID, acknowledged
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.log import journal_files
@@ -23,11 +22,8 @@ from walrusmq.segments.log.producer_files import read_producers
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.resources import NodeCallbacks
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import OpenSegment
-
-SHARING = NodeCallbacks(journals_starts=lambda: True)
 
 
 @pytest.fixture(autouse=True)
@@ -39,8 +35,8 @@ def small_journal(monkeypatch, caplog):
 class Offered(Journaled):
     """Tracks the producer states that the store has promised to keep."""
 
-    def __init__(self, folder, disk=None, callbacks=SHARING):
-        super().__init__(folder, disk, callbacks=callbacks)
+    def __init__(self, folder, disk=None):
+        super().__init__(folder, disk)
         self.promised = {}
         """By partition and segment: the first offset, and the id of the producer."""
 
@@ -87,11 +83,10 @@ async def tell(story):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [None, *seeds(1, 20)])
-@pytest.mark.parametrize("callbacks", [SHARING, NodeCallbacks()], ids=["in the journal", "without the journal"])
-async def test_a_power_loss_at_any_step_keeps_each_promised_producer_state(tmp_path, seed, callbacks):
+async def test_a_power_loss_at_any_step_keeps_each_promised_producer_state(tmp_path, seed):
     for cut_at in count(1):
         (place := tmp_path / str(cut_at)).mkdir()
-        story = Offered(place, None if seed is None else CrashDisk(place, seed + cut_at), callbacks)
+        story = Offered(place, None if seed is None else CrashDisk(place, seed + cut_at))
         story.disk.power_off(after_calls=cut_at)
         try:
             await tell(story)
@@ -211,15 +206,12 @@ async def test_a_replay_needs_no_new_file_for_an_intact_producer_state(tmp_path)
     await story.store.stop()
 
 
-@pytest.mark.parametrize(
-    ("level", "is_journaled"), [(Feature.JOURNALED_STARTS.level - 1, False), (Feature.JOURNALED_STARTS.level, True)]
-)
-async def test_the_journal_takes_first_files_only_from_their_feature_level_on(tmp_path, level, is_journaled):
-    async with replicated_topic(tmp_path, 1, feature_level_max=level) as nodes:
+async def test_the_journal_takes_the_first_files_of_a_nodes_new_segment(tmp_path):
+    async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create()
         await nodes.put(b"x", producer=Producer(7, 0, 0))
         await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), RolloverReason.MANUAL)
-        assert nodes[1].store.resources.commit.journal.has_starts == is_journaled
+        assert nodes[1].store.resources.commit.journal.has_starts
 
 
 @pytest.mark.parametrize("reason", ["too large", "disk is tight"])

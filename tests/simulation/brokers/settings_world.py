@@ -1,4 +1,4 @@
-"""Nodes with different retentions join, restart and leave. Half of the seeds begin before feature level 9.
+"""Nodes with different retentions join, restart and leave.
 
 A model of a few lines says which retention the cluster has. It uses none of the broker's rules.
 """
@@ -44,7 +44,6 @@ class SettingsWorld(BrokerWorld):
     ) -> None:
         super().__init__(seed, plan=Plan(topics=(), lease_ms=1_500), show=show)
         self._chance = Random(f"{seed} settings")
-        self._is_held = self._is_upgrading = seed % 2 == 1
         self._given_ms: dict[Machine, float | None] = {}
         """What each machine's node states at its next start."""
         self._stated_ms: dict[int, float | None] = {}
@@ -56,8 +55,6 @@ class SettingsWorld(BrokerWorld):
         given = super().settings(machine)
         if (retention_ms := self._given_ms.setdefault(machine, self._chance.choice(RETENTIONS_MS))) is not None:
             given["log.retention.ms"] = "forever" if retention_ms == math.inf else retention_ms
-        if self._is_held:
-            given["feature.level.max"] = 8
         return given
 
     # The model
@@ -84,9 +81,7 @@ class SettingsWorld(BrokerWorld):
 
     def _decide(self, *, may_keep_less: bool) -> None:
         stated = set(self._stated_ms.values())
-        if self._is_upgrading:
-            self._retention_ms = min(each or WEEK_MS for each in stated)
-        elif stated == {None}:
+        if stated == {None}:
             self._retention_ms = max(self._retention_ms, WEEK_MS)
         elif may_keep_less:
             self._retention_ms = max(stated - {None})
@@ -103,7 +98,7 @@ class SettingsWorld(BrokerWorld):
         self._on_each_topic(Crowd.begin)
 
         events = self._chance.choices([self._join, self._restart, self._remove, self._change_all], k=EVENTS)
-        for event in [self._upgrade, *events] if self._is_held else events:
+        for event in events:
             name = event.__name__.replace("_", " ").strip()
             self.trace.note("world", name)
             self.statistics.faults[name] += 1
@@ -115,15 +110,6 @@ class SettingsWorld(BrokerWorld):
             self.run_until(self._overdue, EXPIRED)
 
         self._on_each_topic(Crowd.end)
-
-    def _upgrade(self) -> None:
-        self._is_held = False
-        for machine in self._chance.sample(self.machines, len(self.machines)):
-            self._restart_with(machine, self._given_ms[machine])
-
-        self.run_for(US_PER_S)
-        self._is_upgrading = False
-        self._retention_ms = max(each or WEEK_MS for each in self._stated_ms.values())
 
     def _join(self) -> None:
         self.add_machine().start()

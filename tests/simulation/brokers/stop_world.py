@@ -93,14 +93,6 @@ class Stops(NamedTuple):
     was_restarted: bool = False
     """Whether the whole cluster has had a clean stop before."""
 
-    @property
-    def is_held_back(self) -> bool:
-        return "feature.level.max" in dict(self.given)
-
-    def is_outlived(self, place: int) -> bool:
-        """Whether the next signal comes clearly later than the one at this place of the order."""
-        return place < len(self.gaps_s) and not _is_together(self.gaps_s[place])
-
 
 class _Lines(logging.Handler):
     def __init__(self) -> None:
@@ -135,7 +127,7 @@ class StopWorld(StoreWorld):
         chance = self.random("stops")
         nodes = chance.choice([1, 2, 2, 3, 3, 3, 3, 5])
         gaps_s = chance.choice([[0, TOGETHER_S], [IN_TURN], [0, 0.05, 0.12, 0.3, 0.7, IN_TURN]])
-        settings = [("drain.on.stop.ms", 0), ("drain.on.stop.ms", 1_500), ("feature.level.max", 9)]
+        settings = [("drain.on.stop.ms", 0), ("drain.on.stop.ms", 1_500), ("feature.level.max", 10)]
         troubles = ["", "", "", "hang", "refuse", "deny", *(["return", "return", "kill"] if nodes > 1 else [])]
         trouble = chance.choice(troubles)
         given = (chance.choice(settings),) if chance.random() < 0.4 else ()
@@ -296,22 +288,12 @@ class StopWorld(StoreWorld):
                 partitions = self.clusters[0].image.partitions() if gap_s == IN_TURN else ()
                 self._members = {(topic.id, index): each.open.members for topic, index, each in partitions}
 
-                ends_majority = 2 * len(staying - {node_id}) <= len(self._voters)
-                if ends_majority and self.stops.is_held_back and self.stops.is_outlived(place):
-                    self._allow_drop_of(node_id)
-
             staying.discard(node_id)
             if self.stops.trouble == "kill" and not place:
                 self.machine_of(node_id).kill()
             else:
                 self._signal(self.machine_of(node_id))
         self._await_exits()
-
-    def _allow_drop_of(self, node_id: int) -> None:
-        """At level 9, a stop that ends the majority has no mark. Nodes that outlive it drop it, as after its kill."""
-        for key, (leader, *followers) in self._members.items():
-            if len(followers) > 1:
-                self._members[key] = leader, *(other for other in followers if other != node_id)
 
     def _calm(self) -> None:
         restored = self._add_machine(Cluster([], given={"restore": URL}))
@@ -349,13 +331,10 @@ class StopWorld(StoreWorld):
         trouble = self.stops.trouble
         errors = self._lines.having("keep the disks")
         left_out = self._lines.having("left out")
-        is_held_back = self.stops.is_held_back
-        if trouble in ("", "return", *PASSING) and not is_held_back and (lost or errors or left_out):
+        if trouble in ("", "return", *PASSING) and (lost or errors or left_out):
             raise Violation(WHOLE, f"lost: {lost}\n{errors}\n{left_out}")
-        if trouble == "kill" and is_held_back:
-            return  # at that level, no node speaks for another
 
-        is_vague = (trouble in ("hang", "deny") or is_held_back) and self._lines.having("isn't from a clean stop")
+        is_vague = trouble in ("hang", "deny") and self._lines.having("isn't from a clean stop")
         for name in lost:
             names = (name, EVERYTHING, TRANSACTIONS) if name in ("a-0", "b-0") else (name, EVERYTHING)
             if not any(each in errors for each in names) or not (is_vague or any(each in left_out for each in names)):

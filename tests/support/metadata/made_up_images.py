@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage, TopicImage
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
@@ -14,11 +15,13 @@ def image_with(
 ):  # fmt: skip
     """One topic, t. The first of ``members`` leads it, and ``sealed`` has the holders of each sealed segment."""
     image = ClusterImage()
-    image.feature_level = 3
+    image.feature_level = FEATURE_LEVEL
     for each in range(1, nodes + 1):
         incarnation = 100 + each if each in (*restarted, *wiped) else each
         rack = racks[each - 1] if racks else None
-        node = image.nodes[each] = NodeImage(each, incarnation, rack, {}, "", 3, each not in dead, each in leaving)
+        node = image.nodes[each] = NodeImage(
+            each, incarnation, rack, {}, "", FEATURE_LEVEL, each not in dead, each in leaving
+        )
         if each in wiped:
             node.losses = incarnation, incarnation
     segments = [

@@ -15,6 +15,7 @@ from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
 from walrusmq.broker.node import Node
+from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotContent,
     SnapshotDecoder,
@@ -115,6 +116,5 @@ def decoded_snapshot(data: bytes) -> tuple[SnapshotContent, list[str]]:
     return decoder.end(), keys
 
 
-def encoded_snapshot(keys: list[str], image: bytes) -> bytes:
-    """A snapshot without a description."""
-    return b"".join(run_to_end(encode_snapshot(lambda: [keys], image))[1])
+def encoded_snapshot(keys: list[str], image: bytes, description: Description | None = None) -> bytes:
+    return b"".join(run_to_end(encode_snapshot(lambda: [keys], image, description))[1])

@@ -12,7 +12,6 @@ from unittest.mock import AsyncMock, Mock
 from support.nodes.embedded import batch_of
 from support.segments.segment_stores import TOPIC_ID
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.partitions.batch_forwarder import BatchForwarder
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
@@ -36,7 +35,7 @@ class Asked(NamedTuple):
 
     @property
     def parts(self) -> list[Any]:
-        return self.request.partitions or [self.request]
+        return self.request.partitions
 
     @property
     def sequences(self) -> list[int]:
@@ -47,7 +46,7 @@ class Asked(NamedTuple):
 class Stage:
     """Node 1 leads everything at first. `move` moves the three partitions of TOPIC_ID, but not the other topic."""
 
-    def __init__(self, feature_level: int = Feature.BATCHED_FORWARDING.level) -> None:
+    def __init__(self) -> None:
         self.asked: list[Asked] = []
         self.unanswered: deque[asyncio.Future[Any]] = deque()
         self._was_asked = asyncio.Event()
@@ -63,7 +62,6 @@ class Stage:
             OTHER_TOPIC_ID: SimpleNamespace(partitions=[SimpleNamespace(open=self.other_segment)]),
         }
         self.image: Any = SimpleNamespace(topics=topics, applied_index=1, has_leader=self._has_leader)
-        self.image.supports = lambda feature: feature.level <= feature_level
 
         self.awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
         self.earlier = Mock(stop=AsyncMock())

@@ -35,10 +35,9 @@ class Follower:
         self.store = self._started()
 
     def _started(self) -> SegmentStore:
-        async def report_loss(only: object) -> bool:
+        async def report_loss(only: object) -> None:
             self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
             self.named.append(only)
-            return only is None
 
         def on_failed_sync() -> None:
             self.failed_syncs += 1

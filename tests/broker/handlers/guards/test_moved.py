@@ -288,9 +288,15 @@ async def test_a_former_coordinator_still_forwards_after_a_restart(tmp_path: Pat
             assert await committed(wire, "b") == (1, "")
 
 
+@pytest.fixture
+def no_forwarding(monkeypatch):
+    """As with Kafka, or with a node whose lease has ended."""
+    monkeypatch.setattr(moved._Question, "_may_forward", lambda _: False)
+
+
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-async def test_our_consumer_leaves_after_a_move_even_if_nothing_is_forwarded(tmp_path: Path, protocol: str) -> None:
-    async with moving_groups(tmp_path, feature_level_max=9) as (nodes, admin), await Wire.to(nodes[1]) as wire:
+async def test_our_consumer_leaves_after_a_move_even_if_nothing_is_forwarded(tmp_path, no_forwarding, protocol):
+    async with moving_groups(tmp_path) as (nodes, admin), await Wire.to(nodes[1]) as wire:
         async with Consumer(
             nodes[1].bootstrap_servers, "t", group="d", group_protocol=protocol, enable_auto_commit=False
         ) as consumer:
@@ -391,9 +397,9 @@ async def test_unknown_partitions_dont_keep_a_request_from_following_a_move(tmp_
     assert codes == {("unknown", 0): unknown, ("t", 2): unknown, ("t", 0): 0}
 
 
-async def test_kafkas_tools_find_a_moved_coordinator_even_if_nothing_is_forwarded(tmp_path: Path) -> None:
+async def test_kafkas_tools_find_a_moved_coordinator_even_if_nothing_is_forwarded(tmp_path, no_forwarding):
     request = APIS["OffsetDelete"].request(group_id="b")
-    async with moving_groups(tmp_path, feature_level_max=9) as (nodes, admin):
+    async with moving_groups(tmp_path) as (nodes, admin):
         await admin.group_offsets("b")
         await move(nodes, 2)
         assert (await kafka_tools.ask(admin, "deleting offsets", request, coordinator="b")).error_code == 0

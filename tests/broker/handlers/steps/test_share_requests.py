@@ -7,7 +7,6 @@ from support.nodes.sharing import dropping, members_by_partition, sharing_node
 from support.waiting import until
 from support.wire.wire_sharer import ACCEPT, FOREVER_MS, RELEASE, RENEW, Sharer, acquired, configure, parts_of
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.share_acknowledge import (
     AcknowledgementBatch,
@@ -35,14 +34,6 @@ async def accept(node, member, *records):
         request.topics.append(AcknowledgeTopic(topic_id=node.image.topics_by_name[topic].id, partitions=[partition]))
     member.epoch += 1
     return await member.wire.ask(request, 2)
-
-
-async def test_share_requests_need_their_feature_level(node, monkeypatch):
-    async with await Sharer.at(node) as a:
-        with monkeypatch.context() as patch:
-            patch.setattr(node.image, "feature_level", Feature.SHARE_GROUPS.level - 1)
-            assert (await a.fetch()).error_code == ErrorCode.UNSUPPORTED_VERSION
-            assert await a.acknowledge(share_session_epoch=1) == ErrorCode.UNSUPPORTED_VERSION
 
 
 async def test_a_refused_request_says_why_and_leaves_the_session_as_it_was(node):
