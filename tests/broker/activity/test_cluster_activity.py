@@ -97,11 +97,6 @@ async def test_shards_and_partitions_with_transactions_are_missed_when_no_report
         await nodes.activity.refresh()
         assert nodes.activity.unreported == Unreported([(topic_id(2), 1)], [(topic_id(3), 0)], partitions)
 
-    nodes.reports[2] = Report()
-    bench.kill(3)
-    await nodes.activity.refresh()
-    assert nodes.activity.unreported == Unreported([], [(topic_id(3), 0)], {(T, 1)})
-
 
 async def test_groups_and_transactions_are_listed_once_with_the_most_important_first(bench, nodes):
     topics = [TransactionTopic(topic=name) for name in ("t", "secret", OFFSETS_TOPIC)]

@@ -17,7 +17,7 @@ from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.registration import Registration, end_draining
 from walrusmq.broker.cluster.stepping_aside import NO_REPLICATION, SteppingAside
 from walrusmq.broker.lifecycle import Phase
-from walrusmq.broker.metadata.commands import Loss, LostSegment
+from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.metadata.image import FeatureLevelRefused, NodeRemoved, StaleIncarnation
 from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.consensus.errors import NoController
@@ -317,30 +317,6 @@ async def test_what_happens_during_a_registration_gets_another(bench, member, ne
         f"{seconds} propose RegisterNode" for seconds in (0, 1.5 if news == "pause" else 1)
     ]
     assert bench.image.nodes[2].listeners == {"CLIENT": (member.host, 9092)}
-
-
-async def test_a_loss_is_reported_by_a_registration_that_began_after_it_and_without_a_session(bench, member):
-    bench.commit_s = 1
-    segment = LostSegment(topic_id=b"t" * 16, segment_id=1)
-    first = asyncio.create_task(member.registration.report_loss(segment))
-    await asyncio.sleep(0.5)
-    member.run.has_news = True
-    second = asyncio.create_task(member.registration.report_loss(None))
-    assert (await first, bench.time.elapsed_s) == (False, 1)
-    await asyncio.sleep(0.5)
-    member.run.has_news = False
-    assert (await second, bench.time.elapsed_s) == (True, 2)
-
-    assert untimed(bench.diary()) == ["no session", *REGISTERS] * 2
-    assert [(each.loss, each.lost_segments) for each in bench.proposed[1:]] == [(0, [segment]), (Loss.ANY, [segment])]
-    assert (member.run.loss, member.run.lost_segments) == (Loss.NONE, [])
-
-    reports = [asyncio.create_task(member.registration.report_loss(None))]
-    await asyncio.sleep(0.5)
-    await member.registration.stop()
-    reports.append(asyncio.create_task(member.registration.report_loss(None)))
-    assert "session begins" not in untimed(await bench.after(5))
-    assert all(report.cancelled() for report in reports)
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,7 @@ class Folder:
 
         storage = SimpleNamespace(open=self.read, close=bench.noting("close log"), persist=self.persist)
         monkeypatch.setattr(lost_majority, "DataFolder", lambda *_: self)
+        monkeypatch.setattr(lost_majority, "prepare_folder", lambda *_: None)
         monkeypatch.setattr(lost_majority, "GroupStorage", lambda *_: storage)
         monkeypatch.setattr(lost_majority, "stored_image", lambda *_, **__: bench.image)
 

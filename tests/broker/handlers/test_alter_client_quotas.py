@@ -12,7 +12,6 @@ from walrusmq.broker.handlers.alter_client_quotas import (
     _limits,
     alter_client_quotas,
 )
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.quotas import DEFAULT, REMOVED, Entity
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, RequestTimedOut
 from walrusmq.protocol.messages.alter_client_quotas import AlterClientQuotasRequest, EntryData, OpData
@@ -24,9 +23,7 @@ LONGEST_NAME = "n" * MAX_NAME_LENGTH
 
 @pytest.fixture
 def node():
-    node = FakeNode()
-    node.image.feature_level = max(feature.level for feature in Feature)
-    return node
+    return FakeNode()
 
 
 def change(user, **limits):

@@ -10,13 +10,11 @@ from support.metadata.image_commands import create
 
 from walrusmq.broker.handlers.alter_partition_reassignments import alter_partition_reassignments
 from walrusmq.broker.metadata.commands import (
-    FEATURE_LEVEL,
     AssignPartition,
     CreateTopic,
     EndSession,
     MarkAutomatic,
     NewPartition,
-    SetFeatureLevel,
 )
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.alter_partition_reassignments import (
@@ -58,7 +56,6 @@ def cluster_with(*assigned):
 
     node = FakeNode()
     node.requested_rollovers = SimpleNamespace(roll_over=roll_over)
-    node.apply(SetFeatureLevel(level=FEATURE_LEVEL))
     for node_id in (2, 3):
         node.join(node_id)
 

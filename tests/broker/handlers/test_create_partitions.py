@@ -10,8 +10,7 @@ from support.metadata.handler_fakes import FakeNode, answer
 from support.nodes.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 
 from walrusmq.broker.handlers.create_partitions import create_partitions
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, SetFeatureLevel
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, InvalidPartitions
 from walrusmq.protocol.messages.create_partitions import (
@@ -23,7 +22,6 @@ from walrusmq.protocol.messages.create_partitions import (
 
 def with_topics(*names: str, assigned: list[int] | None = None, partitions: int = 2) -> FakeNode:
     node = FakeNode()
-    node.apply(SetFeatureLevel(level=Feature.REPLICATION.level))
     for other in (2, 3):
         node.join(other)
     for name in names:

@@ -7,7 +7,7 @@ from support.metadata.handler_fakes import FakeNode, answer
 from support.metadata.image_commands import create, topic_id
 
 from walrusmq.broker.handlers.list_partition_reassignments import list_partition_reassignments
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, AssignPartition, SetFeatureLevel
+from walrusmq.broker.metadata.commands import AssignPartition
 from walrusmq.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsTopics,
@@ -24,7 +24,6 @@ def test_no_reassignments_are_listed_for_any_filter(topics: list[ListPartitionRe
 @pytest.mark.parametrize(("indexes", "is_listed"), [(None, True), ([1, 1, 2], True), ([0], False), ([-1], False)])
 def test_a_moving_partition_is_listed_once_with_the_nodes_that_it_gains_and_loses(indexes, is_listed):
     node = FakeNode()
-    node.apply(SetFeatureLevel(level=FEATURE_LEVEL))
     for node_id in (2, 3):
         node.join(node_id)
     node.apply(create(partitions=2, assigned=(1, 2)))

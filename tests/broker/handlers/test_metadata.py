@@ -11,7 +11,7 @@ from support.metadata.handler_fakes import FakeConnection, FakeContext, FakeNode
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
 from walrusmq.broker.handlers.records.stale_clients import OWN_SOFTWARE
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CreateTopic, NewPartition, RolloverSegment, SetFeatureLevel
+from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverSegment
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, TopicAlreadyExists
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -352,7 +352,6 @@ def test_the_number_of_cached_responses_is_limited() -> None:
 )
 def test_a_node_without_a_lease_disowns_what_others_may_have_taken_over(names, software, leaders, brokers, controller):
     node = FakeNode()
-    node.apply(SetFeatureLevel(level=FEATURE_LEVEL))
     node.join(2, CLIENT=("two", 2000))
     for name, assigned in (("replicated", [1, 2]), ("single", [1]), ("elsewhere", [2, 1])):
         placed = [NewPartition(assigned=assigned)]

@@ -3,7 +3,6 @@
 import pytest
 from support.metadata.handler_fakes import FakeNode
 
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.quotas import DEFAULT, REMOVED, Entity, SetQuotas, saved_entity, set_quotas
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.runtime.timing.time_slicer import run_to_end
@@ -11,7 +10,6 @@ from walrusmq.runtime.timing.time_slicer import run_to_end
 
 def image_with(quotas):
     node = FakeNode()
-    node.image.feature_level = max(feature.level for feature in Feature)
     for entity, limits in quotas.items():
         node.apply(SetQuotas(quotas=saved_entity(entity, limits)))
     return node.image

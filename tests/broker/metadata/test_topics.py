@@ -10,8 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.metadata.handler_fakes import FakeNode
 
-from walrusmq.broker.metadata.commands import CreateTopic, EndSession, SetFeatureLevel
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import CreateTopic, EndSession
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
     SCHEMAS_TOPIC,
@@ -68,7 +67,6 @@ def with_topics(*names: str) -> FakeNode:
 
 def cluster(size: int, **settings: Any) -> FakeNode:
     node = FakeNode(**settings)
-    node.apply(SetFeatureLevel(level=Feature.REPLICATION.level))
     for node_id in range(2, size + 1):
         node.join(node_id)
     return node

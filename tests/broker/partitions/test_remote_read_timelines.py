@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequ
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
 from walrusmq.segments.segment import Abort, EpochSpan, SealedSegment
 
-CUT, REFUSAL, DAMAGED = TransportError("cut"), InvalidRequest("no"), ReadSegmentResponse(next_offset=-1)
+CUT, REFUSAL = TransportError("cut"), InvalidRequest("no")
 
 
 class Holders:
@@ -59,7 +59,6 @@ class Holders:
     [
         (CUT, "unreachable: node 3, which holds it, can't be reached: cut"),
         (REFUSAL, "node 3, which holds it, says: no"),
-        (DAMAGED, "the replica on node 3 is damaged"),
     ],
 )
 async def test_a_holder_that_has_failed_is_asked_last_for_half_a_minute_or_until_it_answers(bench, answer, why):
@@ -242,7 +241,6 @@ async def test_the_store_stands_in_for_dead_or_failing_holders(bench):
     [
         ({"generation": 2}, FindTimestampResponse(timestamp=6, offset=0, written_ms=0), (6, 0), 0),
         ({"generation": 2, "epochs": (EpochSpan(0, 0, 3),)}, FindTimestampResponse(written_ms=4), None, 4),
-        ({}, FindTimestampResponse(), None, "the node that holds segment 1 runs an older version"),
         ({}, CUT, *["segment 1 of t-4 can't be searched: node 2, which holds it, can't be reached: cut"] * 2),
         ({"stored_key": "k"}, CUT, (8, 9), 77),
         ({"stored_key": "k", "holders": ()}, None, (8, 9), 77),

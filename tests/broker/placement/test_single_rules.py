@@ -156,7 +156,8 @@ def test_which_partitions_the_balancer_may_move(bench):
     create(bench, "reassigned", 2).former_assigned = (3,)
 
     pools = pools_of(bench, disks()).by_name
-    assert {name: [each.topic_id[-1] for each in pool] for name, pool in pools.items()} == {
+    pooled = {name: [each.topic_id[-1] for each in pool] for name, pool in pools.items()}
+    assert pooled == {
         "rotating": [1, 2],
         "compacted": [3],
         OFFSETS_TOPIC: [6],

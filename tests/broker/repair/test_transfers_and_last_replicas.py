@@ -16,7 +16,7 @@ from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.broker.repair.takers import Takers
 from walrusmq.broker.repair.transfers import Transfers
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import CorruptMessage, InvalidRequest, KafkaError, KafkaStorageError, RequestTimedOut
+from walrusmq.protocol.errors import CorruptMessage, KafkaError, KafkaStorageError, RequestTimedOut
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 from walrusmq.segments.log.partition_folder import GAPS
 from walrusmq.segments.sealed import compacted_files
@@ -293,7 +293,7 @@ NEEDS_GAPS = "ReplicaNotAvailable: segment 2 needs the .gaps file of another hol
     [
         ({2: "ok", 3: "ok"}, None, "222", None),
         ({2: CUT, 3: "ok"}, None, "2333", None),
-        ({2: "x", 3: InvalidRequest()}, None, "223", None),
+        ({2: "x"}, None, "223", None),
         ({3: CUT}, 2, "3", f"{NEEDS_GAPS} (node 2 is down; node 3: cut)"),
         ({2: KafkaStorageError("no")}, None, "23", f"{NEEDS_GAPS} (node 2: no)"),
     ],

@@ -16,7 +16,7 @@ from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.cluster_view.view_state import ViewState
 from walrusmq.broker.handlers.context import new_audit_log
 from walrusmq.broker.metadata.command_encoding import decode_command, encode_command
-from walrusmq.broker.metadata.commands import CommandListener, RegisterNode
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds, allocate_ids
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -126,6 +126,7 @@ class FakeNode:
         self.proposer = self.cluster = self
         self.settings = Settings(**settings)
         self.image = ClusterImage()
+        self.image.feature_level = FEATURE_LEVEL
         self.producer_ids = ProducerIds(partial(allocate_ids, self.me, self))
         self.slicer = TimeSlicer()
         self.shared_work = SharedWork()

@@ -25,7 +25,7 @@ from walrusmq.broker.gateway.listener import FORWARDED
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.handlers.records.fetches import Fetches
 from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, EndSession
+from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.security.authorizer import UNRESTRICTED
 from walrusmq.broker.security.gateway_tokens import GatewayTokens
@@ -266,7 +266,6 @@ class ScriptedGateway:
         self.image = self.node.image
         for node_id in (2, 3):
             self.node.join(node_id, CLIENT=(f"node-{node_id}", PORT))
-        self.image.feature_level = FEATURE_LEVEL
 
         addresses = own_ports or {"CLIENT": ("node-1", PORT)}
         ports = [SimpleNamespace(key=key, name=key, address=address) for key, address in addresses.items()]

@@ -11,8 +11,7 @@ from support.metadata.handler_fakes import FakeContext, FakeNode
 from walrusmq.broker.handlers.api_versions import api_versions
 from walrusmq.broker.handlers.cluster_view import failover_waits, listed_nodes
 from walrusmq.broker.handlers.metadata import metadata
-from walrusmq.broker.metadata.commands import CreateTopic, EndSession, NewPartition, RolloverSegment, SetFeatureLevel
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import CreateTopic, EndSession, NewPartition, RolloverSegment
 from walrusmq.broker.metadata.members import confirmations
 from walrusmq.protocol.errors import CoordinatorLoadInProgress
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
@@ -22,7 +21,6 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 def with_topics() -> FakeNode:
     node = FakeNode()
-    node.apply(SetFeatureLevel(level=Feature.REPLICATION.level))
     node.join(2, CLIENT=("two", 2000))
     for name, assigned in (("led", [2, 1]), ("followed", [1, 2]), ("single", [2])):
         partitions = [NewPartition(assigned=assigned)]
