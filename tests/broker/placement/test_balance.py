@@ -111,7 +111,7 @@ def test_pinned_partitions_are_neither_moved_nor_counted() -> None:
     internal.name = OFFSETS_TOPIC
     cluster = Cluster(register(1), register(2), pinned, compacted, internal, create(4, 2))
     assert cluster.plan_moves() == []
-    assert cluster.plan_moves() == [Move(topic_id(4), 0, 2)]
+    assert cluster.plan_moves() == [Move(topic_id(4), 0, 2, (2,))]
     assert cluster.settle() == 0
 
 

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from support.seeds import seeds
 
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.holders import Shortage, in_sync_nodes, shortage
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
 from walrusmq.broker.metadata.members import DRAINING
@@ -17,13 +18,13 @@ from walrusmq.segments.log_config import Compaction, LogConfig
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 
-def world(holders, *, nodes=5, copies=3, dead=(), leaving=(), racks="", leader=1, assigned=(1,), size=100):
-    """Node 1 has written the segment."""
+def world(holders, *, nodes=5, copies=3, dead=(), leaving=(), racks="", leader=1, assigned=(1,), size=100, absent=()):
+    """Node 1 has written the segment. The ``absent`` members have missed its seal."""
     image = ClusterImage()
     for each in range(1, nodes + 1):
         rack = racks[each - 1] if racks else None
-        image.nodes[each] = NodeImage(each, each, rack, {}, "", 3, each not in dead, each in leaving)
-    segment = SealedSegment(1, 1, 0, 0, 10, size, 5, 0, holders)
+        image.nodes[each] = NodeImage(each, each, rack, {}, "", FEATURE_LEVEL, each not in dead, each in leaving)
+    segment = SealedSegment(1, 1, 0, 0, 10, size, 5, 0, holders, absent_members=absent)
     partition = PartitionImage(assigned, 0, [segment], OpenSegment(2, leader, 1, 10, (leader,)), (leader,), copies)
     return image, partition, segment
 
@@ -38,7 +39,7 @@ def world(holders, *, nodes=5, copies=3, dead=(), leaving=(), racks="", leader=1
         pytest.param((1, 2, 3), {"racks": "aaabb"}, (), {1, 2, 4}, id="a rack that is back gets a replica"),
         pytest.param((1, 2, 3), {"racks": "aaabb", "dead": [4, 5]}, (), {1, 2, 3}, id="but not before"),
         pytest.param((1, 2, 3), {"dead": [3]}, (), {1, 2, 3}, id="a dead holder is awaited"),
-        pytest.param((1, 2), {"dead": [3]}, (), {1, 2}, id="a dead member is awaited"),
+        pytest.param((1, 2), {"dead": [3], "absent": (3,)}, (), {1, 2}, id="a dead member is awaited"),
         pytest.param((1, 2, 3), {"dead": [3], "nodes": 4}, (3,), {1, 2, 4}, id="until it is given up"),
         pytest.param((1, 2, 3), {"dead": [2, 3]}, (), {1, 4, 5}, id="or too few are live"),
         pytest.param((1, 2, 3), {"dead": [3], "nodes": 3}, (3,), {1, 2, 3}, id="it stays without a replacement"),
@@ -159,7 +160,7 @@ def test_no_move_costs_a_live_replica_or_a_rack_and_the_moves_end(seed):
     ("holders", "given_up", "wanted"), [((1, 2, 3), (3,), [1, 2, 3]), ((1, 2), (), [1, 2]), ((1, 2), (3,), [1, 2, 4])]
 )
 def test_a_stopping_node_keeps_its_replica_and_gets_no_new_one(holders, given_up, wanted):
-    image, partition, segment = world(holders)
+    image, partition, segment = world(holders, absent=(3,))
     image.nodes[3].is_stopping = True
     assert wanted_holders(image, partition, segment, LogConfig(), given_up) == wanted
 

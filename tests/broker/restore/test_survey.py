@@ -323,7 +323,6 @@ async def test_a_later_segments_metadata_is_derived_from_its_batches(bench):
     old.seal("P" * 97 + "T")
     uploaded = old.upload(2, 98, "APTA", 5)
     old.objects[f"{FOLDER}/segments/{topic_id(1).hex()}-0/readme"] = old.objects[f"{FOLDER}/segments/x/1-2-3-4"] = b""
-    bench.image.feature_level = 4
 
     survey = await old.survey()
     facts = {"leader_epoch": 1, "max_timestamp": TAKEN_MS - 9900, "max_timestamp_offset": 100, "abort_count": 2}
@@ -331,7 +330,7 @@ async def test_a_later_segments_metadata_is_derived_from_its_batches(bench):
     assert old.partition.sealed[-1] == replace(
         uploaded, **facts, crossing_aborts=(Abort(PRODUCER, 97, 98),), epochs=epochs
     )
-    assert (old.partition.open.leader_epoch, bench.image.feature_level, survey.last_upload) == (1, 6, 200)
+    assert (old.partition.open.leader_epoch, survey.last_upload) == (1, 200)
 
     bench.create("empty", 1, partitions=2)
     assert survey.summary(TAKEN_MS + 120_000).endswith(
