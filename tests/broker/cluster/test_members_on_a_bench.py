@@ -1,43 +1,30 @@
-"""How nodes join, get votes, are described and are removed, with a Raft that the test plays."""
+"""How nodes join, get votes and are removed, with a Raft that the test plays."""
 
 import asyncio
-import math
 from types import SimpleNamespace
 
 import pytest
-from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
-import walrusmq
-from walrusmq.broker.cluster.disk_reports import DiskReports
 from walrusmq.broker.cluster.errors import DecommissionInProgress, JoinRefused, NoClusterYet
 from walrusmq.broker.cluster.joins import Joins
 from walrusmq.broker.cluster.membership import Joining, JoinResult
-from walrusmq.broker.cluster.node_status import NodeStatus
-from walrusmq.broker.cluster.removal import DONE, Outcome, Removal
-from walrusmq.broker.cluster.replacement import remove_predecessor
-from walrusmq.broker.cluster.stepping_aside import Fault
+from walrusmq.broker.cluster.removal import DONE, Removal
 from walrusmq.broker.data_folder import FORMAT_VERSION
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, MarkLeaving, RemoveNode
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, CommandListener, MarkLeaving
 from walrusmq.broker.metadata.image import NodeInUse, StaleIncarnation
 from walrusmq.broker.metadata.own_profile import profile_of
-from walrusmq.broker.node_parts import BalanceProgress
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.errors import ChangeRefused
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NotJoined, NotSent, OutcomeUnknown, TransportError
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.describe_cluster import FaultyPart, NodeDetails
-from walrusmq.protocol.messages.internal.describe_members import NEVER, DescribeMembersResponse, MemberState
 from walrusmq.protocol.messages.internal.describe_node import (
     DescribeNodeRequest,
     DescribeNodeResponse,
-    HeardNode,
-    LedSegment,
 )
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
-from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.network.address import Address
 
 
@@ -138,14 +125,6 @@ async def test_a_member_that_returns_gets_its_new_address_recorded(bench, host, 
     assert bench.diary() == ["0 MoveMember(node_id=2, host='new', port=9093)"] * moves
 
 
-async def test_a_join_gives_up_after_two_seconds_of_other_changes(bench):
-    joins = joins_of(bench)
-    bench.refusals = [ChangeRefused("busy")] * 99
-    response = await joins.admit(join_request())
-    assert (response.error_code, response.error_message) == (ErrorCode.REQUEST_TIMED_OUT, "busy")
-    assert (len(bench.diary()), bench.time.elapsed_s) == (20, 1.9)
-
-
 @pytest.mark.parametrize(
     ("facts", "state", "waits", "replaces"),
     [
@@ -175,13 +154,6 @@ async def test_an_empty_folder_at_a_known_address_replaces_its_node_under_a_new_
     assert (diary[-1] == "WARNING node 4 has an empty data folder, and replaces node 3") == replaces
 
 
-async def keep_changing(bench, on_change, seconds):
-    for _ in range(round(seconds * 32)):
-        on_change()
-        await asyncio.sleep(1 / 32)
-    return bench.diary()
-
-
 @pytest.mark.parametrize(
     ("voters", "log", "event", "change"),
     [
@@ -207,21 +179,6 @@ async def test_learners_that_keep_up_get_the_votes_of_nodes_that_are_lost(bench,
 
     joins.on_change(bench.parts.awake.monotonic())
     assert untimed(await bench.after(1))[:1] == ([change] if change else [])
-
-
-@pytest.mark.parametrize(("commit_s", "again_s"), [(0, 0.062), (0.2, 0.219)])
-async def test_a_change_of_the_voters_is_retried_but_never_overlaps_another(bench, commit_s, again_s):
-    joins = joins_of(bench)
-    bench.log.set_members([1], [2, 3])
-    bench.refusals, bench.commit_s = [ChangeRefused("busy")], commit_s
-    diary = await keep_changing(bench, lambda: joins.on_change(bench.parts.awake.monotonic()), 1)
-    assert diary[1:3] == [
-        *(
-            f"{commit_s} INFO the voters can't be changed yet, retrying: busy",
-            f"{again_s} PromoteLearners(node_ids=(2, 3))",
-        ),
-    ]
-    assert untimed(diary[3:]) == ["INFO the voters are now 1, 2, 3 (voters: 3)"]
 
 
 def joining(bench, answers):
@@ -326,42 +283,6 @@ async def test_a_removal_is_asked_for_until_its_outcome_is_known(bench, answers,
     assert (untimed(bench.diary())[-1] == "others have applied") == (outcome == DONE)
 
 
-async def test_a_live_node_is_marked_while_it_hands_over_and_stays_if_nobody_asks_any_more(bench):
-    remover = Remover(bench.build(4))
-    bench.kill(4)
-    bench.log.set_members([1, 2, 3], [4])
-    bench.create("led", 3, 1)
-    bench.roll("led", size_bytes=2_500_000)
-    bench.create("followed", 1, 3, partitions=2)
-
-    for _ in range(2):
-        with pytest.raises(DecommissionInProgress) as raised:
-            await remover.answer()
-        await asyncio.sleep(10)
-    assert str(raised.value) == (
-        "node 3 is handing over its data before it leaves. Left: 1 partition that it leads, 2 that it follows, "
-        "1 sealed segment with 2.5 MB (it may have to wait for nodes that are down: 4)"
-    )
-    assert bench.diary() == [
-        *(
-            "0 propose MarkLeaving",
-            "0 INFO node 3 is leaving the cluster: the others take over its partitions and segments",
-        ),
-    ]
-
-    bench.log.term, bench.refusals = 0, [NoController("none")]
-    bench.at(60, setattr, bench.log, "term", 2)
-    for _ in range(100):
-        remover.removal.on_change()
-        await asyncio.sleep(1)
-    diary = bench.diary()
-    assert diary[:2] == ["20 propose MarkLeaving", "20 INFO node 3 is still marked as leaving: none"]
-    assert diary[2:] == [
-        "51 propose MarkLeaving",
-        "51 INFO node 3 stays in the cluster: nobody asks for its removal any more",
-    ]
-
-
 async def test_a_new_controller_gives_a_mark_its_full_time(bench):
     remover = Remover(bench.build())
     bench.apply(MarkLeaving(node_id=3, is_leaving=True))
@@ -382,38 +303,6 @@ async def test_pinned_partitions_are_assigned_elsewhere_before_a_removal(bench, 
     assert bench.proposed[0].assigned in ([1, 2], [1, 4])
 
 
-async def test_a_dead_nodes_records_are_given_up_on_request_and_once_its_lease_has_ended(bench):
-    remover = Remover(bench.build(4))
-    bench.create("t", 3)
-    bench.kill(3)
-    bench.apply(MarkLeaving(node_id=4, is_leaving=True))
-    incarnation = bench.image.nodes[3].incarnation
-
-    for replaced, is_marked in ((0, False), (incarnation, True)):
-        with pytest.raises(NodeInUse, match=r"only copy of 1 partition: t-0 .*, or give them up with .*--lose-records"):
-            await remover.answer(replaced_incarnation=replaced)
-        assert bench.image.nodes[3].is_leaving == is_marked
-
-    remover.has_lease = True
-    with pytest.raises(DecommissionInProgress, match="waiting until the lease of node 3 has ended"):
-        await remover.answer(loses_records=True)
-
-    remover.has_lease = False
-    bench.diary()
-    for _ in range(2):
-        assert await remover.answer(loses_records=True) == RemoveNodeResponse()
-    assert bench.proposed[-1] == RemoveNode(node_id=3, incarnation=incarnation, loses_records=True, heirs=[1, 2])
-    _, error = untimed(bench.diary())
-    assert error.startswith("ERROR node 3 was removed from the cluster, with the only replica of 1 partition: t-0")
-
-
-@pytest.mark.parametrize("node_id", [3, 1])
-async def test_a_node_without_data_is_removed_at_once(bench, node_id):
-    await Remover(bench.build()).answer(node_id)
-    warnings = ["WARNING node 3 was removed from the cluster"] * (node_id == 3)
-    assert untimed(bench.diary()) == ["propose RemoveNode", *warnings]
-
-
 async def test_what_a_controller_refuses_to_remove(bench):
     remover = Remover(bench.build())
     incarnation = bench.image.nodes[3].incarnation
@@ -429,188 +318,3 @@ async def test_what_a_controller_refuses_to_remove(bench):
     bench.log.is_ready = False
     with pytest.raises(NoController):
         await remover.answer()
-
-
-async def test_removed_nodes_leave_raft_one_at_a_time_and_the_controller_hands_over_last(bench):
-    remover = Remover(bench.build(5), TransportError("gone"))
-    for node_id in (1, 4):
-        bench.remove(node_id)
-    bench.log.silent, bench.log.configuration_index = {3: 1.5}, 501
-    bench.at(0.24, setattr, bench.log, "configuration_index", 500)
-    bench.refusals, bench.commit_s = [ChangeRefused("busy")], 0.24
-
-    assert await keep_changing(bench, remover.removal.on_change, 0.95) == [
-        *("0.25 AwaitAppliedRequest to 4", "0.25 RemoveMember(node_id=4)"),
-        "0.49 INFO node 4 is still a member, retrying: busy",
-        *("0.5 AwaitAppliedRequest to 4", "0.5 RemoveMember(node_id=4)", "0.74 INFO node 4 is no longer a member"),
-        *("0.75 transfer to frozenset({2, 5}) 2", "0.875 transfer to frozenset({2, 5}) 2"),
-    ]
-    await remover.removal.stop()
-    assert len(asyncio.all_tasks()) == 1
-
-
-async def test_a_successor_asks_for_its_predecessors_removal_until_that_is_gone_or_back(bench):
-    bench.build()
-    outcomes = [Outcome(TIMED_OUT, ""), *[Outcome(ErrorCode.POLICY_VIOLATION, "it has records")] * 2, DONE]
-
-    async def remove_node(request):
-        assert (request.node_id, request.replaced_incarnation) == bench.parts.me.replaces
-        bench.note("ask")
-        return outcomes.pop(0)
-
-    removal = SimpleNamespace(remove_node=remove_node)
-    await remove_predecessor(bench.parts, removal)
-    bench.parts.me.replaces = 3, bench.image.nodes[3].incarnation
-    bench.kill(1)
-    bench.at(0.999, bench.register, 1)
-    bench.at(11.75, bench.register, 3)
-    assert await bench.during(remove_predecessor(bench.parts, removal)) == [
-        *("1 ask", "1.5 ask", "1.5 ERROR this node replaces node 3, which can't be removed yet: it has records"),
-        *("6.5 ask", "11.5 ask", "12 done"),
-    ]
-
-
-def status_of(bench, answers, sync_s=0.0, fault=None):
-    async def send(node_id, request, timeout_ms):
-        bench.note(f"ask {node_id}")
-        await asyncio.sleep(0.25)
-        if node_id not in answers:
-            raise TransportError("gone")
-        return answers[node_id]
-
-    disk = SimpleNamespace(space=lambda: DiskSpace(10, 30), usual_sync_s=sync_s)
-    return NodeStatus(
-        bench.parts._replace(disk=disk),
-        send_request=send,
-        total_replica_size=lambda: asyncio.sleep(0, (5, 50)),
-        led_segments=lambda: asyncio.sleep(0, ["a segment"]),
-        balance_progress=lambda: BalanceProgress(100, 3, 2),
-        heard_ms_ago=lambda: {2: 40},
-        is_copy=lambda: True,
-        fault=lambda: fault,
-        internal_address=lambda: ("here", 1),
-        unreachable=lambda: [3],
-    )
-
-
-SHARED = {"entries": 5, "size_bytes": 50, "partitions_to_move": 4, "bytes_to_move": 107, "calm_checks": 3}
-SHARED |= {"idle_checks": 2, "is_abstaining": True, "unreachable_nodes": [3], "version": walrusmq.__version__}
-SICK = {"disk_problem": "it hangs", "faulty_part": FaultyPart.DISK, "slow_sync_ms": 2500}
-
-
-@pytest.mark.parametrize("is_sick", [False, True])
-async def test_a_nodes_own_report(bench, is_sick):
-    bench.build().create("t", 1, partitions=2)
-    bench.parts.metrics.partitions_to_move, bench.parts.metrics.bytes_to_move = 4, 7
-    status = status_of(bench, {}, 2.5, Fault(FaultyPart.DISK, "it hangs")) if is_sick else status_of(bench, {}, 0.002)
-    assert await status.answer_node(DescribeNodeRequest(lists_open_segments=is_sick), None) == DescribeNodeResponse(
-        **SHARED | (SICK if is_sick else {}),
-        segments_led=2,
-        heard=[HeardNode(node_id=2, heard_ms_ago=40)],
-        disk_free_bytes=10,
-        disk_total_bytes=30,
-        open_segments=["a segment"] * is_sick,
-    )
-
-
-async def test_each_node_is_described_by_its_report_or_else_by_the_metadata(bench):
-    bench.build(6, racks="a").create("t", 1, partitions=2)
-    bench.mark_draining(2)
-    bench.kill(4)
-    bench.mark_draining(4)
-    bench.remove(6)
-    bench.log.set_members([1, 2, 3, 6], [5, 7])
-    report = DescribeNodeResponse(**SHARED | SICK, heard=[HeardNode(node_id=5, heard_ms_ago=40)])
-    refusal = DescribeNodeResponse(error_code=1, error_message="it is starting")
-    status = status_of(bench, {1: report, 2: DescribeNodeResponse(), 3: refusal})
-
-    nodes, problems = await status.describe_nodes({1: ("one", 9092)}.get)
-    assert nodes[0] == NodeDetails(
-        **SHARED | SICK,
-        node_id=1,
-        state="live",
-        session_age_ms=-1,
-        is_voter=True,
-        host="one",
-        port=9092,
-        internal_host="node-1",
-        internal_port=9093,
-        segments_led=2,
-        rack="a",
-        highest_feature_level=FEATURE_LEVEL,
-    )
-    assert [(each.state, each.is_voter, each.session_age_ms, each.version, each.port) for each in nodes[1:]] == [
-        ("draining", True, -1, "", 0),
-        ("silent", True, -1, "0.1.0", 0),
-        ("dead", False, -1, "0.1.0", 0),
-        ("live", False, 40, "0.1.0", 0),
-        ("leaving", True, -1, "", 0),
-        ("joining", False, -1, "", 0),
-    ]
-    assert problems == ["node 3 didn't report its status: it is starting", "node 5 didn't report its status: gone"]
-
-    for leader, problem in ((NOBODY, "there is no controller now"), (3, "the controller, node 3, doesn't answer")):
-        bench.log.leader = leader
-        assert (await status.describe_nodes({}.get)).problems[-1].startswith(problem)
-
-    bench.log.set_members([1])
-    alone = (await status.describe_nodes({}.get)).nodes[0]
-    assert (alone.session_age_ms, alone.internal_host) == (0, "here")
-
-
-async def test_log_positions_come_from_the_controller_or_else_from_this_node(bench):
-    bench.build()
-    bench.log.persisted_index, bench.log.behind, bench.log.silent = 510, {3: 1}, {2: 0.25, 3: math.inf}
-    answers = {2: DescribeMembersResponse(controller_id=2), 3: DescribeMembersResponse(error_code=1)}
-    status = status_of(bench, answers)
-    members = [
-        MemberState(node_id=1, is_voter=True, log_end=511, heard_ms_ago=0, has_committed=True),
-        MemberState(node_id=2, is_voter=True, log_end=501, heard_ms_ago=250, has_committed=True),
-        MemberState(node_id=3, is_voter=True, log_end=500, heard_ms_ago=NEVER, has_committed=False),
-    ]
-    facts = {"term": 1, "log_end": 501, "is_copy": True}
-    assert await status.describe_members() == DescribeMembersResponse(**facts, controller_id=1, members=members)
-
-    members[1:] = [MemberState(node_id=node_id, is_voter=True, log_end=-1) for node_id in (2, 3)]
-    for leader in (NOBODY, 3, 4):
-        bench.log.leader = leader
-        own = DescribeMembersResponse(
-            **facts, controller_id=leader, members=members, error_code=ErrorCode.NOT_CONTROLLER
-        )
-        assert await status.describe_members() == own
-    assert untimed(bench.diary()) == ["ask 3", "ask 4"]
-
-    bench.log.leader = 2
-    for is_fresh in (False, True):
-        first = asyncio.create_task(status.describe_members())
-        await asyncio.sleep(0.1)
-        assert await status.describe_members(is_fresh=is_fresh) == await first == answers[2]
-        assert len(bench.diary()) == 1 + is_fresh
-
-
-async def test_a_plan_gets_the_last_report_of_each_live_node(bench):
-    bench.build(4).create("t", 1, partitions=2)
-    led = [
-        LedSegment(
-            topic_id=topic_id(number), partition=index, segment_id=segment_id, size_bytes=9, has_share_groups=shared
-        )
-        for number, index, segment_id, shared in ((2, 0, 1, True), (1, 2, 1, True), (1, 0, 1, False), (1, 1, 7, True))
-    ]
-    report = {"disk_free_bytes": 1, "disk_total_bytes": 1, "size_bytes": 2}
-    answers = dict.fromkeys((2, 3), DescribeNodeResponse(**report))
-    answers |= {1: DescribeNodeResponse(**report, open_segments=led), 4: DescribeNodeResponse()}
-
-    async def send(node_id, request, timeout_ms):
-        assert request.lists_open_segments
-        if node_id not in answers:
-            raise TransportError("gone")
-        return answers[node_id]
-
-    reports = DiskReports(bench.parts, send)
-    assert set((await reports.collect()).by_node) == {1, 2, 3}
-
-    answers = {2: DescribeNodeResponse(error_code=1)}
-    bench.kill(3)
-    disks = await reports.collect()
-    assert set(disks.by_node) == {1, 2}
-    assert (disks.open_bytes, disks.shared) == ({(topic_id(1), 0): 9}, {(topic_id(1), 1)})

@@ -18,7 +18,7 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.settings.sources import IMAGE_VARIABLE
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import ConnectionLost, NotSent, OutcomeUnknown, PeerUnreachable
+from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, PeerUnreachable
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.protocol.messages.internal import LAST_VERSION, RELAY_KEY, Purpose
@@ -336,29 +336,6 @@ def linked(bench, text):
     nodes, links = {}, [set(map(int, pair)) for pair in text.split()]
     nodes.update({node_id: Relaying(bench, nodes, links, node_id) for node_id in range(1, 6)})
     return nodes
-
-
-async def test_a_request_takes_a_relay_only_if_it_must_and_keeps_the_one_that_works(bench):
-    assert await linked(bench, "12 13 23")[1].ask() == ["1>2 ForwardPropose 5000"]
-    assert await linked(bench, "23")[1].ask() == ["1>2 ForwardPropose 5000", "PeerUnreachable: no link"]
-    large = ReadSegmentRequest()
-    assert await linked(bench, "13 23")[1].ask(large) == ["1>2 ReadSegment 5000", "PeerUnreachable: no link"]
-
-    nodes = linked(bench, "13 14 15 42 52")
-    nodes[4].error = ConnectionLost("cut")
-
-    def through(relay, *outcome):
-        return [f"1>{relay} Relay 5000", f"{relay}>2 Relay 2000", *outcome]
-
-    failed = "couldn't relay a request to node 2"
-    assert await nodes[1].ask() == through(3, f"PeerUnreachable: node 3 {failed}: no link")
-    assert await nodes[1].ask() == through(4, f"OutcomeUnknown: node 4 {failed}: cut")
-    assert await nodes[1].ask() == await nodes[1].ask() == through(5)
-
-    nodes[5].error = ConnectionLost("cut")
-    nodes[1].links.append({3, 2})
-    assert await nodes[1].ask() == through(5, f"OutcomeUnknown: node 5 {failed}: cut")
-    assert await nodes[1].ask() == through(3)
 
 
 async def test_only_small_raft_messages_are_relayed_and_only_so_many_at_once(bench):

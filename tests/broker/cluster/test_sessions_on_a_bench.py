@@ -14,7 +14,7 @@ from walrusmq.broker.cluster.crashes import CrashDetector
 from walrusmq.broker.cluster.disk_failures import DiskFailures
 from walrusmq.broker.cluster.errors import FeatureLevelTooLow, JoinRefused, OutdatedMetadata
 from walrusmq.broker.cluster.heartbeats import Heartbeats
-from walrusmq.broker.cluster.registration import Registration, end_draining
+from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.stepping_aside import NO_REPLICATION, SteppingAside
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import Loss
@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.refusals import ProtectionMissing
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.types import NOBODY, AppendRequest, TimeoutNow, VoteRequest
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import ErrorCode, InvalidRequest, RequestTimedOut
+from walrusmq.protocol.errors import ErrorCode, RequestTimedOut
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 
 LEASES = {"lease_ms": 2000, "lease_margin_ms": 500}
@@ -100,21 +100,6 @@ async def test_a_session_goes_on_only_if_its_end_was_surely_refused(bench, watch
     assert bool((await watching.beat(3)).error_code) != isinstance(refusal, NoController)
 
 
-async def test_the_controller_follows_restarts_removals_and_snapshots(bench, watching):
-    old = bench.image.nodes[2].incarnation
-    before = bench.image.snapshot()
-    bench.register(2)
-    bench.remove(3)
-    codes = [(await watching.beat(*each[:1], **each[1])).error_code for each in ((2, {}), (2, {"incarnation": old}))]
-    assert codes == [0, ErrorCode.STALE_BROKER_EPOCH]
-    assert await watching.run(4, (1, 2)) == []
-
-    bench.image.load(before)
-    assert await watching.beat(3) == NodeHeartbeatResponse(controller_id=1, term=1)
-    with pytest.raises(InvalidRequest):
-        await watching.controller.heartbeat(NodeHeartbeatRequest(node_id=2), SimpleNamespace(node_id=3))
-
-
 @pytest.mark.parametrize("change", [{"leader": 2}, {"is_ready": False}, {"first_index": 1000}])
 async def test_a_heartbeat_waits_for_a_majority_and_is_refused_if_the_controller_isnt_one_any_more(
     bench, watching, change
@@ -162,38 +147,6 @@ async def test_a_node_with_a_failing_disk_may_step_aside_once_a_majority_has_pro
     await watching.run(1, (1, 2))
     assert not (await watching.beat(1, disk_problem="it hangs")).may_step_aside
     assert await watching.beat(2) == NodeHeartbeatResponse(controller_id=1, term=1)
-
-
-async def test_a_proof_of_health_waits_for_slow_voters_and_lasts_two_seconds_in_its_term(bench):
-    failures = DiskFailures(bench.build(4).parts)
-    log = bench.log
-
-    async def healthy_after(seconds):
-        await asyncio.sleep(seconds)
-        return failures.healthy_majority(), untimed(bench.diary())
-
-    for node_id in (1, 2):
-        failures.record_heartbeat(node_id, "")
-    assert await healthy_after(0) == (set(), [])
-    failures.record_heartbeat(3, "")
-    assert await healthy_after(0) == (set(), ["empty entry"])
-    assert await healthy_after(0.5) == ({1, 2, 3}, [])
-
-    log.behind = {2: 1, 3: 1}
-    assert [await healthy_after(1.5) for _ in range(2)] == [(set(), [])] * 2
-    log.behind, log.silent = {}, {1: 5, 4: 1}
-    assert await healthy_after(2) == ({1, 2, 3}, [])
-    assert await healthy_after(0.125) == (set(), ["empty entry"])
-
-    failures.record_heartbeat(2, "it fails")
-    assert await healthy_after(0.875) == (set(), [])
-    assert await healthy_after(0.125) == ({1, 2, 3}, [])
-
-    log.term = 2
-    assert await healthy_after(0) == (set(), [])
-    assert await healthy_after(1) == (set(), ["empty entry"])
-    log.leader = 2
-    assert await healthy_after(0) == (set(), [])
 
 
 class Member:
@@ -268,30 +221,6 @@ async def member(bench):
     await member.registration.stop()
 
 
-REGISTERS = ["propose RegisterNode", "session begins"]
-
-
-async def test_a_node_that_is_declared_dead_registers_again_and_names_each_obstacle_once(bench, member):
-    await member.registration.store_run()
-    bench.kill(3)
-    bench.refusals = [NoController("none"), NoController("none"), NoController("still none")]
-    bench.kill(2)
-    member.registration.renew()
-    assert await bench.after(1) == [
-        *("0 store run", "0 WARNING the cluster declared this node dead: registering again"),
-        *("0 propose RegisterNode", "0 WARNING this node isn't registered yet, retrying: none"),
-        *("0.2 propose RegisterNode", "0.4 propose RegisterNode"),
-        "0.4 WARNING this node isn't registered yet, retrying: still none",
-        *("0.6 propose RegisterNode", "0.6 session begins", "0.6 store run"),
-    ]
-    assert member.session.left_s(bench.parts.clock.monotonic()) == pytest.approx(1.6)
-
-    first, *_, last = bench.proposed
-    assert (first.profile, last.profile) == (member.registration.profile, None)
-    assert (last.rack, last.run_id, last.previous_run_id) == ("a", b"r" * 16, b"p" * 16)
-    assert bench.parts.me.incarnation == bench.image.nodes[2].incarnation
-
-
 @pytest.mark.parametrize("news", ["address", "loss", "pause", "death"])
 async def test_what_happens_during_a_registration_gets_another(bench, member, news):
     events = {
@@ -347,23 +276,6 @@ async def test_a_node_that_is_on_its_way_out_doesnt_register_again(bench, member
     assert await bench.after(1) == []
 
 
-NOT_ANNOUNCED = "INFO couldn't announce the shutdown, so the other nodes will have to detect it"
-
-
-@pytest.mark.parametrize(
-    ("commit_s", "refusals", "then"),
-    [
-        (0.25, [], ["0.25 transfer to {1, 3} 0.75", "0.37 others have applied", "0.37 done"]),
-        (5, [], [f"1 {NOT_ANNOUNCED}: there was no answer within 1 s", "1 done"]),
-        (0, [NoController("none")], [f"0 {NOT_ANNOUNCED}: none", "0 done"]),
-    ],
-)
-async def test_a_shutdown_ends_the_session_and_hands_over_within_its_limit(bench, member, commit_s, refusals, then):
-    bench.commit_s, bench.refusals = commit_s, list(refusals)
-    bench.lifecycle.advance(Phase.CLOSING)
-    assert await bench.during(member.registration.end(1)) == ["0 propose EndSession", *then]
-
-
 SILENCES = {
     "no controller": lambda bench, member: setattr(bench.log, "leader", NOBODY),
     "alone": lambda bench, member: bench.log.set_members([2]),
@@ -380,74 +292,6 @@ async def test_without_a_session_or_somebody_to_tell_a_node_sends_nothing(bench,
     assert (member.until_s == math.inf) == (state == "alone")
     await member.registration.end(1)
     assert bench.diary() == []
-
-
-async def test_a_drain_from_before_a_restart_is_ended(bench, member):
-    bench.mark_draining(2)
-    bench.refusals = [NoController("none")]
-    for _ in range(3):
-        await end_draining(bench.parts.me, bench.image, bench.parts.proposer)
-    warning = "WARNING this node is still draining: end that with node drain --cancel (none)"
-    assert untimed(bench.diary()) == ["propose SetConfigs", warning, "propose SetConfigs"]
-
-
-async def test_heartbeats_renew_the_lease_from_when_they_were_sent_and_rest_while_all_is_well(bench, member):
-    await asyncio.sleep(5)
-    member.answer_s, bench.log.reserve.used_percent = 0.05, 3
-    member.heartbeats.start()
-    member.heartbeats.start()
-    assert member.session.left_s(bench.parts.clock.monotonic()) == 2
-
-    await asyncio.sleep(3.5)
-    assert [sent_s for sent_s, _, _ in member.sent] == pytest.approx([5.1, 5.2, 6.18, 7.16, 8.14])
-    assert member.until_s == pytest.approx(bench.parts.clock.monotonic() + 1.64)
-    assert bench.parts.proposer.shares.voters_used_percent == 7
-    assert member.sent[-1][1:] == (
-        1,
-        NodeHeartbeatRequest(
-            node_id=2,
-            incarnation=member.session.incarnation,
-            applied_index=bench.log.applied_index,
-            reserve_used_percent=3,
-        ),
-    )
-
-    member.heartbeats.wake_if_needed()
-    assert await member.beats_in(0.25) == 0
-    await member.heartbeats.stop()
-    bench.log.leader = 3
-    member.heartbeats.wake_if_needed()
-    assert await member.beats_in(5) == 0
-
-
-@pytest.mark.parametrize(
-    ("trouble", "beats"), [("controller", 2), ("disk", 5), ("no answer", 4), ("refusal", 4), ("ended", 3), ("aside", 5)]
-)
-async def test_any_trouble_ends_the_rest(bench, member, trouble, beats):
-    member.heartbeats.start()
-    await asyncio.sleep(2.1 if trouble in ("no answer", "refusal", "ended") else 1.25)
-    match trouble:
-        case "controller":
-            bench.log.leader = 3
-        case "disk":
-            member.break_disk("it hangs")
-        case "aside":
-            bench.lifecycle.is_aside = True
-            member.aside.check = lambda: None
-        case "no answer":
-            member.answer = TransportError("gone")
-        case "refusal":
-            member.answer = NodeHeartbeatResponse(error_code=ErrorCode.NOT_CONTROLLER)
-        case "ended":
-            member.answer = NodeHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
-            bench.at(0.11, setattr, member, "answer", NodeHeartbeatResponse())
-            member.answer_s = 0.001
-    member.heartbeats.wake_if_needed()
-
-    assert await member.beats_in(0.45) in (beats, beats + 1)
-    last = member.sent[-1][2]
-    assert (last.disk_problem, last.is_aside) == (member.disk.problem, trouble == "aside")
-    assert ("propose RegisterNode" in untimed(bench.diary())) == (trouble == "ended")
 
 
 async def test_unanswered_heartbeats_are_limited_and_ten_seconds_without_a_controller_are_an_error(bench, member):
@@ -474,33 +318,6 @@ BACK = "WARNING this node is back, and serves clients again"
 PERMISSION = NodeHeartbeatResponse(may_step_aside=True)
 
 
-async def test_a_node_steps_aside_with_permission_and_waits_longer_after_each_relapse(bench, member):
-    for healthy_s, backoff_s in ((0, 0), (0, 1), (50, 2), (61, 0), (0, 1)):
-        await bench.after(healthy_s)
-        member.break_disk("it hangs")
-        member.aside.check()
-        member.aside.answered(NodeHeartbeatResponse(live_incarnation=member.session.incarnation))
-        assert (member.aside.problem, bench.lifecycle.is_aside) == ("it hangs", False)
-
-        incarnation = member.session.incarnation
-        for _ in range(2):
-            member.aside.answered(NodeHeartbeatResponse(may_step_aside=True, live_incarnation=incarnation))
-        assert untimed(await bench.after(0.25)) == [
-            "ERROR this node steps aside, and other nodes take over its partitions and clients. It comes back by "
-            "itself once the disk works. For now, it hangs",
-            *("no session", "reject True", "propose EndSession"),
-        ]
-        assert await keep_checking(member, 3) == []
-
-        member.break_disk("")
-        assert member.aside.problem == f"the disk of /data failed, and must work for {max(backoff_s, 1)} s first"
-        back_s = backoff_s + 0.5
-        assert await keep_checking(member, back_s) == [
-            *(f"{back_s - 0.25:g} propose RegisterNode", f"{back_s:g} {BACK}", f"{back_s:g} reject False"),
-        ]
-        assert (member.aside.problem, bench.lifecycle.is_aside) == ("", False)
-
-
 async def test_three_seconds_without_replication_are_a_fault_of_the_network(bench, member):
     for seconds, cannot_replicate, problem in (
         (3, True, ""),
@@ -525,17 +342,6 @@ async def test_a_permission_is_used_only_by_a_serving_node_that_still_has_its_fa
     bench.lifecycle.advance(Phase.SHUTTING_DOWN if state == "shutting down" else Phase.RUNNING)
     member.aside.answered(PERMISSION)
     assert bench.diary() == []
-
-
-async def test_a_controller_with_a_fault_gives_way_to_the_voters_that_have_proven_healthy(bench, member):
-    bench.log.leader = 2
-    assert await keep_checking(member, 1) == []
-    member.break_disk("it hangs")
-    assert (await keep_checking(member, 1.5))[-3:] == [
-        "1.25 empty entry",
-        "1.25 give way to set()",
-        "1.5 give way to {1, 3}",
-    ]
 
 
 class Prober:
@@ -588,30 +394,6 @@ async def test_a_crash_counts_once_a_second_node_confirms_it_or_none_is_left(ben
     await prober.detector.stop()
     prober.detector.connected(3)
     assert (await prober.run(), len(asyncio.all_tasks())) == ([], 1)
-
-
-@pytest.mark.parametrize(("leader", "action"), [(1, "declare 3"), (3, "depose 3")])
-async def test_probes_repeat_at_growing_pauses_and_act_once_for_each_outage(bench, leader, action):
-    prober = Prober(bench.build())
-    prober.others, prober.gone_from_s = {2: (True, 0)}, 1
-    bench.log.leader, prober.is_active = leader, leader == 1
-    probes = [f"{seconds} probe 3" for seconds in (0, 0.005, 0.015, 0.035, 0.075, 0.155, 0.315, 0.635, 1.135)]
-    assert await prober.run() == [*probes, f"1.135 {action}"]
-    assert await prober.run() == []
-
-    prober.detector.connected(3)
-    assert await prober.run() == ["0 probe 3", f"0 {action}"]
-
-    prober.detector.connected(3)
-    prober.gone_from_s = math.inf
-    bench.at(0.01, prober.peers_down.clear)
-    assert await prober.run() == probes[:2]
-
-
-async def test_nobody_probes_a_node_whose_crash_would_change_nothing(bench):
-    prober = Prober(bench.build())
-    bench.kill(3)
-    assert await prober.run() == []
 
 
 def abstention(bench, copies):

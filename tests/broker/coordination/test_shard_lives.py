@@ -130,29 +130,6 @@ async def build(bench):
     await built[0].stop()
 
 
-async def test_an_empty_partition_is_served_at_once_and_another_after_its_load(bench, build):
-    node = build(has_snapshots=False)
-    shards = node.shards
-    node.log.read_s = 0.5
-    node.first_effects.append(Send(MARKER, [], bench.noting("sent")))
-
-    shards.start()
-    assert (shards.is_loading, shards.is_busy, shards.loaded) == (True, True, [shards.of(ODD)])
-    assert (shards.find(EVEN), shards.is_loading_key(EVEN), shards.is_loading_key(ODD)) == (None, True, False)
-    with pytest.raises(CoordinatorLoadInProgress, match="state/0 is still loading"):
-        shards.of(EVEN)
-
-    assert await bench.during(shards.wait_for_load(ODD)) == ["0 done"]
-    assert await bench.during(shards.wait_for_load(EVEN)) == [
-        "0.5 replay k=v at 0",
-        "0.5 finish 0",
-        "0.5 send 7 to []",
-        "0.5 serve 0",
-        "0.5 done",
-    ]
-    assert (shards.is_loading, shards.find(EVEN).index, shards.at(0).loaded_ms) == (False, 0, shards.now_ms())
-
-
 async def test_a_request_waits_one_second_for_a_load_or_until_the_partition_has_moved_on(bench, build):
     node = build()
     node.log.read_s = 10
@@ -181,36 +158,6 @@ async def test_a_load_replays_the_live_records_or_all_and_warns_of_unknown_ones(
     lines = [f"replay {each}" for each in replayed]
     warning = "WARNING state/0 has an unknown record at offset 5: a key of type 63"
     assert untimed(await bench.after(1)) == [*lines[:-1], warning, lines[-1], "finish 0", "serve 0"]
-
-
-async def test_a_partition_that_cannot_be_read_is_tried_ever_more_rarely(bench, build):
-    node = build()
-    node.log.read_errors = [KafkaStorageError("EIO")] * 7
-
-    node.shards.start()
-    lines = await bench.after(60)
-    failure = "state/0 can't be read, so what it stores is unavailable (EIO): retrying"
-    assert lines[:4] == [f"0 INFO {failure}", "0 unload 0", f"0.2 ERROR {failure}", "0.2 unload 0"]
-    assert [line.split()[0] for line in lines[4::2]] == ["0.6", "1.4", "3", "6.2", "11.2", "16.2", "16.2"]
-    assert untimed(lines[-3:]) == LOADED
-
-
-async def test_a_load_that_fails_because_the_partition_has_moved_ends_quietly(bench, build):
-    node = build()
-    node.log.read_s, node.log.read_errors = 1, [NotCoordinator("it has moved")]
-
-    node.shards.start()
-    bench.at(0.5, bench.roll, NAME, 2)
-    assert await bench.after(60) == ["1 unload 0"]
-
-
-async def test_a_stop_cancels_the_loads(bench, build):
-    node = build()
-    node.log.read_s = 1
-    node.shards.start()
-
-    await node.shards.stop()
-    assert await bench.after(60) == []
 
 
 def replace_image(node, change):

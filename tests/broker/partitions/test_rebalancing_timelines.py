@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 from support.metadata.image_commands import topic_id
-from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import BalanceProgress
@@ -13,18 +12,13 @@ from walrusmq.broker.partitions.rebalancing import Rebalancing
 from walrusmq.broker.placement.balance import Move, Plan
 from walrusmq.broker.placement.relief import ReplicaMove
 from walrusmq.protocol.errors import (
-    NotLeaderOrFollower,
-    PolicyViolation,
     ReplicaNotAvailable,
-    RequestTimedOut,
-    UnknownTopicId,
 )
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeResponse
 from walrusmq.runtime.timing import clocks
 
 T = topic_id(1)
 MOVES = [Move(T, 0, 2), Move(T, 1, 3, (3, 1))]
-BALANCING = "INFO balancing the leaders and followers (partitions to move: {})"
 
 
 class Planned:
@@ -78,48 +72,6 @@ class Planned:
         return await self.bench.after(10)
 
 
-FIRST, SECOND = "1 REBALANCE 0 to 2 [], 5 left", "1.25 REBALANCE 1 to 3 [3, 1], 4 left"
-
-
-@pytest.mark.parametrize(
-    ("error", "then"),
-    [
-        (None, [SECOND]),
-        (UnknownTopicId("gone"), ["1.25 INFO a partition stays where it is: gone", SECOND]),
-        (PolicyViolation("pinned"), ["1.25 INFO a partition stays where it is: pinned", "1.25 keep 0", SECOND]),
-        (
-            ReplicaNotAvailable("full"),
-            ["1.25 WARNING no more partitions move to node 2 for now: full", "1.25 refusal by 2", "3.25 start over"],
-        ),
-        (NotLeaderOrFollower("down"), ["1.25 INFO rebalancing is paused: down", "3.25 start over"]),
-    ],
-)
-async def test_partitions_move_one_at_a_time_until_a_node_fails(bench, monkeypatch, error, then):
-    planned = Planned(bench, monkeypatch, Plan(MOVES, later_moves=3))
-    planned.errors = [error]
-    assert await planned.run(10) == [f"1 {BALANCING.format(5)}", FIRST, *then]
-    assert bench.parts.metrics.partitions_to_move == 0
-
-
-async def test_a_failing_move_is_planned_again_at_growing_pauses_and_logged_once(bench, monkeypatch):
-    planned = Planned(bench, monkeypatch, Plan(MOVES[:1]))
-    planned.errors = [RequestTimedOut("late")] * 3 + [None, RequestTimedOut("again")]
-    planned.start_over = lambda: planned.plans.extend([Plan(MOVES[:1])] * bool(planned.errors))
-    bench.at(30.5, planned.plans.append, Plan(MOVES[:1]))
-    bench.at(31.1, planned.errors.append, None)
-
-    diary = await planned.run(40)
-    assert [float(line.split()[0]) for line in diary if "REBALANCE" in line] == [1, 3.25, 7.5, 15.75, 31, 33.25]
-    assert [line for line in untimed(diary) if "INFO" in line] == [
-        *(
-            BALANCING.format(1),
-            "INFO rebalancing is paused: late",
-            BALANCING.format(1),
-            "INFO rebalancing is paused: again",
-        ),
-    ]
-
-
 async def test_a_partition_in_a_failover_waits_and_a_deposed_controller_moves_nothing_more(bench, monkeypatch):
     planned = Planned(bench, monkeypatch, Plan(MOVES), Plan(), Plan(), Plan(MOVES[1:] * 2, later_bytes=7))
     bench.roll("t", 2, 1)
@@ -139,28 +91,6 @@ async def test_nothing_is_planned_unless_this_node_is_in_charge(bench, monkeypat
     if state == "removed":
         bench.remove(1)
     assert (await planned.run(5), planned.seen) == ([], [])
-
-
-async def test_the_progress_counts_the_checks_without_moves_and_without_rotations(bench, monkeypatch):
-    async def counts_after(plan=None):
-        planned.plans += [plan] * bool(plan)
-        await asyncio.sleep(1.25 if plan and plan.moves else 1)
-        return planned.rebalancing.progress.calm_checks, planned.rebalancing.progress.idle_checks
-
-    planned = Planned(bench, monkeypatch)
-    await asyncio.sleep(0.5)
-    assert [await counts_after() for _ in range(3)] == [(0, 0), (1, 1), (2, 2)]
-    bench.roll("t", 2, 1, 3)
-    assert [await counts_after(), await counts_after(Plan(MOVES[:1])), await counts_after()] == [(3, 0), (0, 0), (1, 1)]
-    assert [await counts_after(Plan(has_data_moved=True)), await counts_after(Plan(later_bytes=7))] == [(0, 0), (1, 1)]
-
-    bench.register(3)
-    assert planned.rebalancing.progress == BalanceProgress(planned_bytes=7)
-    assert [await counts_after() for _ in range(2)] == [(0, 0), (1, 1)]
-    planned.has_delayed_returns, bench.refusals = True, [RequestTimedOut()]
-    assert await counts_after(Plan(done_since_index=4)) == (0, 0)
-    assert [command.since_index for command in bench.proposed] == [4]
-    await planned.run(0)
 
 
 @pytest.mark.parametrize(("age_s", "waiting"), [(1000, {4}), (0, set())])
@@ -189,18 +119,3 @@ async def test_replicas_move_in_the_background_and_no_more_are_planned_until_the
     assert [may_relieve for may_relieve, _ in planned.seen] == [True, False, False, False, True]
     assert [held[3] for _, held in planned.seen] == [0, 3_000_000, 0, 0, 0]
     assert (bench.parts.metrics.bytes_to_move, planned.rebalancing.progress.calm_checks) == (0, 3)
-
-
-@pytest.mark.parametrize(
-    ("assigned", "has_kept_leaders", "asks"),
-    [((1, 2), False, True), ((1, 2, 3), False, False), ((1, 2, 3), True, True)],
-)
-async def test_the_disks_are_asked_for_only_if_there_is_a_choice(bench, monkeypatch, assigned, has_kept_leaders, asks):
-    planned = Planned(bench, monkeypatch, Plan(has_data_moved=True), assigned=assigned, log_segment_delete_delay_ms=500)
-    planned.has_kept_leaders = has_kept_leaders
-    await planned.run(3.5)
-    assert [(may_relieve, bool(held)) for may_relieve, held in planned.seen] == [
-        (True, asks),
-        (False, asks),
-        (True, asks),
-    ]

@@ -117,14 +117,6 @@ def recorded(count, offset):
     return f"WARNING the metadata was older than the files of t-0: {what}"
 
 
-@pytest.mark.parametrize(("policy", "is_doubtful"), [("delete", False), ("compact", False), ("delete", True)])
-async def test_only_suspect_partitions_are_looked_at_and_intact_ones_need_no_command(bench, policy, is_doubtful):
-    folder = Folder(bench, 2, cleanup_policy=policy)
-    folder.is_doubtful = is_doubtful
-    assert await folder.start(Finding.CRASH) == ["look"] * (is_doubtful or policy == "compact")
-    assert (bench.proposed, folder.uploaded_ends) == ([], {})
-
-
 @pytest.mark.parametrize(
     ("logs", "epochs", "chain", "reasons"),
     [

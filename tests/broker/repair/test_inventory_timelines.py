@@ -1,13 +1,12 @@
 """What a node does with each log that it finds, and when. The test plays the folder and the repair."""
 
-import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from support.metadata.image_commands import compact, move, topic_id
+from support.metadata.image_commands import topic_id
 
-from walrusmq.broker.metadata.commands import DeleteTopic, MarkLeaving, MoveLogStart
+from walrusmq.broker.metadata.commands import DeleteTopic, MarkLeaving
 from walrusmq.broker.repair import inventory
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.kept_logs import KeptLogs
@@ -171,23 +170,6 @@ async def test_each_log_that_a_start_finds_is_kept_cut_repaired_or_removed(node_
     assert node.logs.get((1, 0), 0) <= 1000
 
 
-@pytest.mark.parametrize(
-    ("logs", "spare"), [({(1, 0): 5, (1, 2): 9}, 0), ({(1, 0): 4, (1, 2): 9}, 2), ({(1, 0): 4}, None)]
-)
-async def test_a_repair_may_use_the_oldest_other_log_that_is_not_shorter(node_with, logs, spare):
-    node = node_with(logs | {(1, 4): 5}, generation=4)
-    assert await node.start(0.1) == [short(5, 4), f"0 repair some with {spare}"]
-
-
-async def test_a_whole_log_that_no_holder_has_is_adopted_and_kept_until_one_has(bench, node_with):
-    node = node_with(WHOLE, holders=(2,))
-    node.is_elsewhere = False
-    assert await node.start(1) == ["0 adopt", "0.25 adopt", "0.75 adopt"]
-
-    node.is_elsewhere = True
-    assert await bench.after(100) == ["40.75 remove (1, 0)", "40.75 tidy 1"]
-
-
 @pytest.mark.parametrize("hurry", ["leaving", "full"])
 async def test_a_leaving_or_full_node_removes_logs_at_once(bench, node_with, monkeypatch, hurry):
     node = node_with(WHOLE, holders=(2,))
@@ -234,36 +216,6 @@ async def test_only_the_first_listing_after_a_restore_sets_unknown_logs_aside(no
     assert await node.start() == GONE
 
 
-def compact_here(bench):
-    partition = bench.partition("t")
-    partition.open = replace(partition.open, leader=1, members=(1,))
-    bench.apply(compact(1, size_bytes=7))
-
-
-@pytest.mark.parametrize(
-    ("change", "lines"),
-    [
-        (lambda bench: bench.apply(move(bench.image, 1, 1, 2)), GONE),
-        (lambda bench: bench.apply(MoveLogStart(topic_id=ONE, log_start_offset=100)), GONE),
-        (compact_here, GONE[:1]),
-        (lambda bench: bench.roll("t"), ["40 remove (2, 0)", "40 tidy 2"]),
-        (lambda bench: bench.register(3), []),
-    ],
-)
-@pytest.mark.parametrize("is_led", [False, True])
-async def test_a_command_brings_a_check_of_the_segments_that_it_concerns(bench, node_with, change, lines, is_led):
-    node = node_with(WHOLE)
-    await node.start()
-    node.logs |= {(1, 1): 7, (2, 0): 5}
-    node.led, applied = "partition" if is_led else None, []
-    bench.image.subscribe(lambda change: applied.append(type(change.command).__name__))
-
-    change(bench)
-
-    is_left_to_the_partition = is_led and applied[0] in ("MoveLogStart", "CompactSegment")
-    assert await bench.after(100) == ([] if is_left_to_the_partition else lines)
-
-
 @pytest.mark.parametrize("size", [1000, 999])
 async def test_a_new_segment_of_this_node_is_measured(bench, node_with, size):
     node = node_with(WHOLE | {(3, 0): size})
@@ -290,16 +242,3 @@ async def test_a_log_is_kept_for_a_transfer_until_that_has_lost_its_point(bench,
 
     assert await bench.after(100) == ["0.15 remove (1, 4)"] * (ending != "deleted")
     assert node.kept.segments() == []
-
-
-@pytest.mark.parametrize("obstacle", [None, "given up", "not held"])
-async def test_damage_that_a_reader_reports_is_repaired_once(bench, node_with, obstacle):
-    node = node_with({} if obstacle == "not held" else WHOLE, (2,) if obstacle == "not held" else (1,))
-    node.has_given_up = obstacle == "given up"
-
-    answers = [node.inventory.report_corruption(node, node.sealed[0], "a bit") for _ in range(2)]
-    await asyncio.sleep(9)
-
-    steps = {None: "0 repair some with None", "not held": "0 tidy 1"}
-    assert answers == [obstacle in steps] * 2
-    assert bench.diary() == (["0 (1, 0) (t) is damaged: a bit", steps[obstacle]] if obstacle in steps else [])

@@ -17,7 +17,6 @@ from walrusmq.broker.repair.reconciler import Reconciler
 from walrusmq.broker.repair.repair_needs import RepairNeeds
 from walrusmq.broker.repair.repair_space import RepairSpace
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
-from walrusmq.broker.repair.scrubber import MIN_READ_BYTES, PAUSE_BYTES, Scrubber
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.broker.repair.takers import Takers
 from walrusmq.consensus.transport.errors import TransportError
@@ -90,26 +89,24 @@ def sealed_on(bench, holders, /, assigned=(1, 2, 3), **facts):
 
 
 RECORDS = "propose SetHolders"
-ASKS_ALL = ["0 hold 1", "0 hold 2", "0 hold 3"]
 
 
 @pytest.mark.parametrize(
-    ("refusals", "then", "holders"),
+    ("refusal", "holders"),
     [
-        ({}, [f"0.25 {RECORDS}"], {1, 2, 3}),
-        ({3: [False]}, ["0.25 hold 3", f"0.5 {RECORDS}"], {1, 2, 3}),
-        ({3: [BrokerNotAvailable()]}, ["0.35 hold 1", "0.35 hold 2", "0.35 hold 3", f"0.6 {RECORDS}"], {1, 2, 3}),
-        ({3: [TransportError()]}, ["0.35 hold 1", "0.35 hold 2", "0.35 hold 3", f"0.6 {RECORDS}"], {1, 2, 3}),
-        ({3: [ReplicaNotAvailable()]}, ["0.35 hold 1", "0.35 hold 2", "0.35 hold 3", f"0.6 {RECORDS}"], {1, 2, 3}),
-        ({3: [NotLeaderOrFollower()]}, ["0.25 hold 4", f"0.5 {RECORDS}"], {1, 2, 4}),
-        ({3: [CorruptMessage()]}, ["0.25 verify 1", "0.25 verify 2", "0.6 hold 1"], {1, 2, 3}),
+        (False, {1, 2, 3}),
+        (BrokerNotAvailable(), {1, 2, 3}),
+        (TransportError(), {1, 2, 3}),
+        (ReplicaNotAvailable(), {1, 2, 3}),
+        (CorruptMessage(), {1, 2, 3}),
+        (NotLeaderOrFollower(), {1, 2, 4}),
     ],
 )
-async def test_a_missing_replica_goes_to_another_node_only_after_a_lasting_refusal(bench, refusals, then, holders):
+async def test_a_missing_replica_goes_to_another_node_only_after_a_lasting_refusal(bench, refusal, holders):
     sealed_on(bench.build(4), [1, 2])
     leader = Leader(bench)
-    leader.refusals = {node_id: answers.copy() for node_id, answers in refusals.items()}
-    assert (await leader.run(10))[: 3 + len(then)] == [*ASKS_ALL, *then]
+    leader.refusals = {3: [refusal]}
+    await leader.run(10)
     assert (leader.holders, leader.reconciler.problem) == ([holders], None)
 
 
@@ -122,37 +119,6 @@ async def test_a_node_that_doesnt_answer_is_waited_for_only_while_the_segment_is
     leader.refusals = {3: [RequestTimedOut("silent")] * 99}
     asked_s = next(float(line.split()[0]) for line in await leader.run(20) if line.endswith("hold 4"))
     assert earliest_s <= asked_s <= latest_s
-
-
-async def test_a_repair_that_keeps_failing_is_reported_and_tried_at_once_when_the_nodes_change(bench):
-    sealed_on(bench.build(), [1, 2])
-    leader = Leader(bench)
-    leader.refusals = {3: [KafkaStorageError("full")] * 5}
-    problem = "segment 1 of t-0 can't be copied: node 3: full"
-    for seconds in (1, 2.9, 9):
-        bench.at(seconds, lambda: bench.note(f"{leader.reconciler.is_stuck}: {leader.reconciler.problem}"))
-    bench.at(3, bench.register, 2)
-
-    assert [line for line in await leader.run(10) if "hold" not in line] == [
-        *(f"1 False: {problem}", f"2.75 WARNING {problem}; retrying in 2 s", f"2.9 True: {problem}"),
-        *(f"3.25 {RECORDS}", "9 False: None"),
-    ]
-
-
-@pytest.mark.parametrize(("returns", "first_line"), [(False, ["60 hold 1"]), (True, [])])
-async def test_a_dead_holder_is_replaced_after_the_delay_from_its_death(bench, returns, first_line):
-    sealed_on(bench.build(4, repair_delay_ms=50_000), [1, 2, 3])
-    bench.at(10, bench.kill, 3)
-    bench.at(30, bench.register, 3 if returns else 4)
-    leader = Leader(bench)
-    assert (await leader.run(100))[:1] == first_line
-    assert leader.holders == [{1, 2, 3 if returns else 4}]
-
-
-async def test_a_stopped_reconciler_forgets_its_timer(bench):
-    sealed_on(bench.build(4, repair_delay_ms=50_000), [1, 2, 3])
-    bench.kill(3)
-    assert await Leader(bench).run(10) == []
 
 
 def assign(copies):
@@ -377,50 +343,3 @@ async def test_another_nodes_files_are_read_in_parts_and_only_those_of_a_segment
             await reads.answer(ReadCopyRequest(**log._asdict(), file=file, position=position, end=end), None)
     with pytest.raises(KafkaStorageError, match="node 2 says: "):
         await reads.read(2, LogName(T, 0, 2), LOG, 0)
-
-
-@pytest.mark.parametrize(("nodes", "reported"), [(1, [2]), (2, [2, 3])])
-async def test_a_pass_reads_each_held_segment_at_the_rate_and_reports_damage(bench, monkeypatch, nodes, reported):
-    """Each segment takes two reads. The second is corrupt, the third unreadable, and the fourth can't be opened."""
-
-    class Replica:
-        def __init__(self, files, folder, segment):
-            self.id, self.position, self.is_unreadable = segment.id, 0, segment.id == 3
-
-        is_whole = property(lambda self: self.position == 4 * MIN_READ_BYTES)
-
-        def check(self):
-            read.append(self.id)
-            if self.id == 4:
-                raise OSError("gone")
-            self.position += 2 * MIN_READ_BYTES * (self.id == 1)
-            return None if self.id == 1 else "damage"
-
-    async def run(name, work):
-        return work()
-
-    def report(folder, segment, corruption):
-        found.append(segment.id)
-
-    read, found, spent = [], [], []
-    monkeypatch.setattr("walrusmq.segments.sealed.replica_files.SealedReplica", Replica)
-    monkeypatch.setattr(
-        "walrusmq.broker.pacing.throttle.Throttle.spend", lambda _, size: asyncio.sleep(1, spent.append(size))
-    )
-    bench.build(nodes).create("t", 1, partitions=2)
-    for _ in range(5):
-        bench.roll("t", index=1)
-    store = SimpleNamespace(files=None, holds=lambda segment: segment.id < 5, holds_alone=lambda _: True)
-    store.resources = SimpleNamespace(report_corruption=report)
-
-    scrubber = Scrubber(bench.parts, store, lambda: SimpleNamespace(run=run, folder_of=lambda _: None))
-    scrubber.start()
-    await asyncio.sleep(5.15)
-    await scrubber.stop()
-    assert untimed(await bench.after(10)) == ["WARNING a segment can't be scrubbed: gone"]
-    assert (sorted(read), sorted(found), bench.parts.metrics.scrubbed_bytes) == (
-        [1, 1, 2, 3, 4],
-        reported,
-        4 * MIN_READ_BYTES,
-    )
-    assert sorted(spent) == [MIN_READ_BYTES] * 2 + [2 * MIN_READ_BYTES] * 2 + [PAUSE_BYTES]

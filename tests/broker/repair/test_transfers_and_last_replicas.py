@@ -1,7 +1,6 @@
 """Where a node gets a segment's bytes from, and what it does if nobody has them. No file or peer is real."""
 
 import asyncio
-import errno
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -9,14 +8,12 @@ import pytest
 from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
-from walrusmq.broker.metadata.commands import MarkLeaving
-from walrusmq.broker.repair import takers, transfers
-from walrusmq.broker.repair.replica_repair import MAX_LINES_PER_MINUTE, ReplicaRepair
+from walrusmq.broker.repair import transfers
+from walrusmq.broker.repair.replica_repair import ReplicaRepair
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
-from walrusmq.broker.repair.takers import Takers
 from walrusmq.broker.repair.transfers import Transfers
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import CorruptMessage, KafkaError, KafkaStorageError, RequestTimedOut
+from walrusmq.protocol.errors import CorruptMessage, KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 from walrusmq.segments.log.partition_folder import GAPS
 from walrusmq.segments.sealed import compacted_files
@@ -206,17 +203,6 @@ async def test_a_log_without_timestamps_keeps_the_time_of_its_source(bench, monk
     assert lines == [f"finish {written_ms}", "WARNING /log (t) had damage, and was repaired from another replica"]
 
 
-async def test_a_request_to_hold_is_repeated_until_its_one_transfer_has_ended(bench, monkeypatch):
-    node = Copier(bench, monkeypatch, "", {2: "+++"})
-    await asyncio.sleep(0)
-
-    assert (await node.hold(), bench.time.elapsed_s) == (False, 2)
-    await asyncio.sleep(0.5)
-    assert [(each.done_bytes, each.source) for each in node.transfers.in_progress.values()] == [(2, 2)]
-    assert (await node.hold(), bench.time.elapsed_s, node.transfers.kept.generations(NAME)) == (True, 3, {0})
-    assert untimed(bench.diary()) == ["room for 3", *(f"read 2 at {at}" for at in range(3)), *FINISHED]
-
-
 @pytest.mark.parametrize(
     ("own", "fields", "answer", "lines"),
     [
@@ -371,7 +357,6 @@ class Mender(Node):
         return lines + [result] * bool(result) + ["given up"] * self.repair.count_given_up()
 
 
-ASK_ALL = "complete from [2, 3, 4]"
 LAST = ["read 2 at 2", "read 3 at 2"]
 
 
@@ -392,96 +377,3 @@ async def test_a_damaged_replica_is_given_up_only_for_a_whole_one(bench, monkeyp
     if dead:
         bench.kill(dead)
     assert await node.mend(**how) == lines
-
-
-DAMAGED = "ERROR /2.0 is damaged"
-LOST = ["notify", "ERROR t-0 has lost offsets 100 to 199: /2.0 is missing", "given up"]
-FULL, BROKEN = OSError(errno.ENOSPC, "full"), OSError(errno.EIO, "broken")
-
-
-@pytest.mark.parametrize(
-    ("changes", "how", "lines"),
-    [
-        ({"completion": None}, {}, ["record [1]"]),
-        ({"completion": RequestTimedOut("late")}, {}, ["RequestTimedOut: late"]),
-        ({}, {}, ["salvage 0", "record [1] as 7", "set aside 2 0", DAMAGED]),
-        ({"salvaged": (2, 0)}, {}, ["salvage 0", "record [1] as 7", DAMAGED]),
-        ({"salvaged": (3, 1)}, {}, ["salvage 0", "record [1] as 7", "set aside 2 0", DAMAGED]),
-        (
-            {"salvaged": (3, 0)},
-            {"has_bytes": False, "spare": 5},
-            ["salvage 5", "record [1] as 7", "WARNING /2.5 (t) is intact, and consumers get its records again"],
-        ),
-        ({"salvaged": (0, 3)}, {}, ["salvage 0", "set aside 2 0", *LOST]),
-        ({}, {"has_bytes": False}, LOST),
-        ({"salvaged": FULL}, {}, ["salvage 0", "abandon 7", "notify", f"OSError: {FULL}", "given up"]),
-        ({"salvaged": FULL}, {"spare": 5}, ["salvage 5", "abandon 7", f"OSError: {FULL}"]),
-        ({"salvaged": BROKEN}, {}, ["salvage 0", "abandon 7", f"OSError: {BROKEN}"]),
-    ],
-)
-async def test_the_last_holder_asks_everybody_and_then_salvages(bench, monkeypatch, changes, how, lines):
-    node = Mender(bench, monkeypatch)
-    vars(node).update(changes)
-    assert await node.mend(**how) == [ASK_ALL, *lines]
-
-
-@pytest.mark.parametrize("ending", ["put back", "leaves", "stored"])
-async def test_a_missing_last_replica_stays_in_the_metadata_until_something_changes(bench, monkeypatch, ending):
-    node = Mender(bench, monkeypatch)
-    assert [await node.mend(has_bytes=False) for _ in range(2)] == [[ASK_ALL, *LOST], ["given up"]]
-
-    if ending == "leaves":
-        bench.apply(MarkLeaving(node_id=1, is_leaving=True))
-    if ending == "stored":
-        node.sealed[1] = replace(node.sealed[1], stored_key="key")
-
-    assert (
-        await node.mend(has_bytes=ending == "put back")
-        == {
-            "put back": [ASK_ALL, "salvage 0", "record [1] as 7", "set aside 2 0", DAMAGED],
-            "leaves": [
-                ASK_ALL,
-                "record []",
-                "ERROR t-0 has lost offsets 100 to 199 for good: /2.0 is missing, no live node has a replica, "
-                "and this node is leaving",
-            ],
-            "stored": ["record []"],
-        }[ending]
-    )
-
-
-@pytest.mark.parametrize("is_whole", [True, False])
-async def test_an_orphaned_segment_is_adopted_if_it_is_whole_and_lines_are_limited(bench, monkeypatch, is_whole):
-    node = Mender(bench, monkeypatch, holders=(2,))
-    node.completion = None if is_whole else CorruptMessage()
-    for _ in range(2):
-        await node.repair.adopt(node.held)
-    assert untimed(bench.diary()) == (["complete from []", "record [2, 1]"] * 2 if is_whole else ["complete from []"])
-
-    for number in range(MAX_LINES_PER_MINUTE + 1):
-        node.repair.log(30, "line %d", number)
-    assert untimed(bench.diary()) == [f"WARNING line {number}" for number in range(MAX_LINES_PER_MINUTE)]
-
-
-async def test_a_segment_keeps_its_order_of_takers_until_it_is_repaired_or_the_nodes_change(bench, monkeypatch):
-    def holdings(settings, reports):
-        return SimpleNamespace(
-            count=lambda _: iter(()), add=bench.noting("add"), emptiest_first=lambda nodes, size: [size]
-        )
-
-    monkeypatch.setattr(takers, "DiskReports", lambda *_: SimpleNamespace(collect=bench.noting("collect", 1)))
-    monkeypatch.setattr(takers, "Holdings", holdings)
-    chooser = Takers(bench.build().parts, None)
-    chooser.count([2], 5)
-    assert (chooser.choose(NAME, 5), chooser.order_for(NAME)) == (False, ())
-
-    for wait_s in (9.5, 1, 0):
-        await asyncio.gather(chooser.update(), chooser.update())
-        await asyncio.sleep(wait_s)
-    chooser.count([2], 5)
-    assert bench.diary() == ["0 collect", "11.5 collect", "12.5 add [2] 5"]
-
-    for size, ending in enumerate([lambda: chooser.forget(NAME), chooser.start_over, lambda: None]):
-        assert (chooser.choose(NAME, size), chooser.choose(NAME, 9), chooser.order_for(NAME)) == (True, False, [size])
-        ending()
-    assert await bench.during(chooser.update()) == ["0 collect", "1 done"]

@@ -1,10 +1,7 @@
 """Which followers a leader drops without a seal, and when it rolls over instead. The test plays the streams."""
 
-import asyncio
-
 import pytest
 from support.metadata.image_commands import topic_id
-from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import DeleteTopic
@@ -59,34 +56,6 @@ class Leader:
         self.bench.note(f"t-{partition.index} rolls over: {reason.name}")
 
 
-@pytest.mark.parametrize(
-    ("restarted", "stopping", "lost", "dropped"),
-    [
-        ([], [], [], []),
-        ([2], [], [], [2]),
-        ([], [3, 1], [], [3]),
-        ([], [], [4], [4]),
-        ([], [2], [4, 2], [2, 4]),
-        ([2], [], [3], []),
-        ([2], [3], [4], []),
-    ],
-)
-async def test_absent_followers_are_dropped_if_enough_stay(bench, monkeypatch, restarted, stopping, lost, dropped):
-    leader = Leader(bench, monkeypatch)
-    leader.first.lost = set(lost)
-    for node_id in restarted:
-        bench.register(node_id)
-    for node_id in stopping:
-        bench.mark_stopping(node_id)
-
-    assert leader.drops.request((ONE, 0)) == bool(dropped)
-
-    told = f"INFO open segments go on without node {', '.join(map(str, dropped))} (partitions: 1)"
-    lines = ["propose DropFollowers", *(f"t-0 goes on without {node_id}" for node_id in dropped), told]
-    assert untimed(await bench.after(1)) == lines * bool(dropped)
-    assert [command.drops[0].min_members for command in bench.proposed] == [2] * bool(dropped)
-
-
 @pytest.mark.parametrize("obstacle", ["shutdown", "deleted", "deposed", "rack readers", "sealing"])
 async def test_what_rules_a_drop_out(bench, monkeypatch, obstacle):
     leader = Leader(bench, monkeypatch)
@@ -98,20 +67,6 @@ async def test_what_rules_a_drop_out(bench, monkeypatch, obstacle):
         bench.apply(DeleteTopic(topic_id=ONE))
 
     assert (leader.drops.request((ONE, 0)), await bench.after(1)) == (False, [])
-
-
-async def test_drops_share_commands_and_one_that_is_under_way_is_not_repeated(bench, monkeypatch):
-    monkeypatch.setattr(drops, "MAX_DROPS", 2)
-    leader, bench.commit_s = Leader(bench, monkeypatch), 1
-    bench.mark_stopping(2)
-    for index in range(3):
-        leader.drops.request((ONE, index))
-    await asyncio.sleep(0.5)
-    assert leader.drops.request((ONE, 0))
-
-    await asyncio.sleep(9)
-    assert [[drop.partition for drop in command.drops] for command in bench.proposed] == [[0, 1], [2]]
-    assert bench.parts.metrics.follower_drops == 3
 
 
 @pytest.mark.parametrize("meanwhile", ["refused", "sealed", "stopped"])

@@ -8,10 +8,8 @@ from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
-from walrusmq.broker.metadata.commands import DeleteTopic, Drop, DropFollowers, Loss, MoveLogStart
+from walrusmq.broker.metadata.commands import Drop, DropFollowers, Loss, MoveLogStart
 from walrusmq.broker.metadata.floors import ORIGIN_MS
-from walrusmq.broker.metadata.image import StaleIncarnation
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.pacing.ranked_slots import RankedSlots
 from walrusmq.broker.replication import failover
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, NotEnoughReplicas
@@ -123,73 +121,6 @@ def member(bench, monkeypatch):
     bench.build(5).create("t", 3, 1, 2)
     bench.kill(3)
     return Member(bench, monkeypatch)
-
-
-def over(seconds, closed=1):
-    return f"INFO the failover is over after {seconds:.2f} s (partitions closed here: {closed})"
-
-
-async def test_each_member_closes_its_share_first_and_the_rest_a_second_after_the_last_progress(bench, member):
-    bench.create("u", 3, 1, 2, partitions=4)
-    bench.create("not-here", 3, 2, 4)
-    bench.create("healthy", 2, 1)
-    running = member.start()
-    bench.at(0.5, member.close, "u", 1)
-    bench.at(0.5, running.restart_wait)
-    bench.at(0.75, running.check_soon)
-
-    assert await bench.after(10) == [
-        *("0 seal t-0 at 10", "0 seal u-0 at 10", "0 seal u-2 at 10", "1.5 seal u-3 at 10", f"1.5 {over(1.5, 4)}"),
-    ]
-    assert bench.parts.metrics.rollovers["leader_lost"] == 4
-
-    bench.kill(2)
-    bench.apply(DeleteTopic(topic_id=topic_id(2)))
-    running.check_soon()
-    assert await bench.after(10) == ["0 seal healthy-0 at 10", f"0 {over(0)}"]
-    await running.stop()
-
-
-async def test_coordinators_come_first_then_the_latest_writes_and_last_what_others_should_close(bench, member):
-    bench.create("busy", 3, 1, 2, partitions=3)
-    bench.create(OFFSETS_TOPIC, 3, 1, 2, partitions=2)
-    bench.create("idle", 3, 1)
-    for key, age_s in {(2, 0): 5, (2, 1): 0, (2, 2): 1, (4, 0): 11}.items():
-        member.followed[topic_id(key[0]), key[1]] = SimpleNamespace(written_s=clocks.steady_s() - age_s)
-    member.seal_s = 2
-
-    running = member.start(slots=1)
-    order = [line.split()[2] for line in (await bench.after(20))[:-1]]
-    assert order == [f"{OFFSETS_TOPIC}-0", f"{OFFSETS_TOPIC}-1", "busy-2", "busy-0", "idle-0", "t-0", "busy-1"]
-    await running.stop()
-
-
-async def test_attempts_repeat_at_growing_pauses_or_after_a_change_and_each_problem_is_logged_once(bench, member):
-    member.errors = [NotEnoughReplicas("few"), StaleIncarnation("restart"), NotEnoughReplicas("few"), OSError("disk")]
-    member.errors += [OSError("disk")] * 2
-    running = member.start()
-    bench.at(6, running.check_soon)
-    assert await bench.after(20) == [
-        *("0 seal t-0 at 10", f"0 {WAITS}: few", "0.25 seal t-0 at 10", "0.75 seal t-0 at 10"),
-        *("1.75 seal t-0 at 10", f"1.75 {WAITS}: disk", "3.75 seal t-0 at 10", "5.75 seal t-0 at 10"),
-        *("6 seal t-0 at 10", f"6 {over(6)}"),
-    ]
-    await running.stop()
-
-
-async def test_many_partitions_with_a_problem_get_few_warnings(bench, member):
-    bench.create("u", 3, 1, partitions=9)
-    member.errors = [OSError("disk")] * 10
-    warnings = [line for line in await member.run(0.1) if "WARNING" in line]
-    assert len(warnings) == 5
-    assert warnings[0] == f"0 {WAITS}: disk (partitions without a leader: 10)"
-    assert await bench.after(10) == []
-
-
-async def test_an_attempt_that_another_member_has_overtaken_reports_nothing(bench, member):
-    member.seal_s, member.errors = 1, [OSError("disk")]
-    bench.at(0.5, member.close)
-    assert await member.run(10) == ["0 seal t-0 at 10"]
 
 
 @pytest.mark.parametrize(

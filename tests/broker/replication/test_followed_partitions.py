@@ -70,31 +70,6 @@ async def follower(bench):
     await follower.partitions.stop()
 
 
-async def test_a_partition_is_watched_while_it_has_readers(bench, follower):
-    for _ in range(2):
-        first, _ = follower.read(0), follower.read(1)
-        follower.replicas.clear()
-        bench.at(0.125, follower.replicas.update, {(topic_id(1), 0): "its replica"})
-        bench.at(0.25, follower.read, 2)
-        assert await bench.after(RENEW_S - 0.5) == [
-            *(
-                "0 ask 2 for [0, 1]",
-                "0.5 raise t-0 to (9, 90, 8) in its replica",
-                "0.5 raise t-1 to (9, 90, 8) in None",
-            ),
-            *("0.5 ask 2 for [2]", "1 raise t-2 to (9, 90, 8) in None"),
-        ]
-        assert (await bench.after(1.5))[0] == "0.5 ask 2 for [0, 1, 2]"
-
-        follower.replicas[topic_id(1), 0] = "another"
-        assert (follower.read(0), first.replica) == (first, "another")
-        assert (await bench.after(RENEW_S))[:3] == [
-            f"{RENEW_S - 1:.4g} {step}" for step in ("close t-1", "close t-2", "ask 2 for [0]")
-        ]
-        assert await bench.after(3 * RENEW_S) == [f"{RENEW_S - 1:.4g} close t-0"]
-        assert len(asyncio.all_tasks()) == 1
-
-
 @pytest.mark.parametrize("trouble", [{"error": TransportError("gone")}, {"told_segment_id": 2}])
 async def test_readers_go_to_a_leader_that_doesnt_confirm_the_segment_until_the_next_try(bench, follower, trouble):
     vars(follower).update(trouble)

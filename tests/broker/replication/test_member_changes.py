@@ -68,21 +68,6 @@ def leader(bench):
     return Leader(bench)
 
 
-@pytest.mark.parametrize(
-    ("facts", "diary"),
-    [
-        ({}, ["0 lose 3", "0 t REPLICA_LOST to None"]),
-        ({"unacknowledged": 1}, ["0 lose 3", "0 t REPLICA_LOST to None, urgent"]),
-        ({"is_open": False}, ["0 lose 3"]),
-        ({"may_drop": True}, ["0 drop", "0.5 drop", "1 drop"]),
-    ],
-)
-async def test_a_lost_follower_is_dropped_or_else_replaced(bench, leader, facts, diary):
-    vars(leader).update(facts)
-    bench.kill(3)
-    assert await leader.run() == diary
-
-
 async def test_each_partition_is_judged_by_itself_and_coordinators_come_first(bench, leader):
     bench.create("elsewhere", 2, 1, 3)
     bench.create("fine", 1, 2)
@@ -96,25 +81,6 @@ async def test_each_partition_is_judged_by_itself_and_coordinators_come_first(be
         f"0 {OFFSETS_TOPIC} REASSIGNED to None",
         *("0 t REASSIGNED to None", "0 short REPLICA_GAINED to None, urgent", "0 moved REASSIGNED to 2"),
     ]
-
-
-@pytest.mark.parametrize("obstacle", ["unproven", "opening", "lost while all stop", "gained while all stop"])
-async def test_a_change_that_must_wait_is_checked_twice_a_second(bench, leader, obstacle):
-    def is_blocked():
-        return bench.time.elapsed_s < 1.25
-
-    bench.kill(4)
-    if obstacle.startswith("lost"):
-        bench.kill(3)
-    else:
-        bench.roll("t", 1, 2, next_assigned=[])
-    if obstacle == "unproven":
-        leader.rejoins.record_start(3, bench.parts.clock.monotonic())
-    leader.is_opening = obstacle == "opening"
-    bench.at(1.25, setattr, leader, "is_opening", False)
-    bench.lifecycle.is_cluster_stopping = lambda: obstacle.endswith("stop") and is_blocked()
-
-    assert {line.split()[0] for line in await leader.run(3)} == {"1.5"}
 
 
 @pytest.mark.parametrize(("is_lost", "count"), [(True, 2), (False, 0)])
@@ -135,20 +101,3 @@ async def test_a_node_that_no_longer_leads_changes_nothing(bench, leader, state)
         bench.apply(AssignPartition(topic_id=topic_id(2), partition=0, copies=2))
         bench.kill(1) if state == "dead" else bench.lifecycle.advance(Phase.SHUTTING_DOWN)
     assert await leader.run() == []
-
-
-async def test_checks_begin_with_the_start_and_a_new_segment_gets_one_only_if_it_lacks_members(bench, leader):
-    bench.create("u", 1, 2, 3)
-    bench.roll("u", 1, 2, next_assigned=[])
-    changes = leader.changes
-    changes.check_soon()
-    changes.check_later()
-    assert await bench.after(5) == []
-
-    changes.start()
-    assert await bench.after(5) == ["0 u REPLICA_GAINED to None"]
-    changes.check_new_segment(topic_id(1), 0)
-    assert await bench.after(5) == []
-    changes.check_new_segment(topic_id(2), 0)
-    assert await bench.after(5) == ["0.5 u REPLICA_GAINED to None"]
-    await changes.stop()

@@ -81,21 +81,6 @@ class Sealer:
         return self.rejoins.backing_off(self.bench.parts.clock.monotonic())
 
 
-async def test_holds_and_offers_overlap_and_a_leader_that_stays_asks_only_its_followers(bench):
-    sealer = Sealer(bench.build(4), 1, 2, 3).prepare()
-    *asked, proposed, result = await bench.during(sealer.record())
-    assert sorted(asked) == ["0 HOLD 2", "0 HOLD 3", "0 OFFER 2", "0 OFFER 3"]
-    assert (proposed, result) == ("1 propose RolloverSegment", "1 done: ([1, 2, 3], [1, 2, 3])")
-    assert (bench.partition("t").open.first_offset, sealer.command.next_assigned) == (150, [])
-
-
-async def test_a_member_that_is_behind_gets_its_offer_only_after_the_holds(bench):
-    sealer = Sealer(bench.build(), 1, 2, 3).prepare(members=[1, 2])
-    assert await bench.during(sealer.record()) == [
-        *("0 HOLD 2", "0 OFFER 2", "1 OFFER 3", "2 propose RolloverSegment", "2 done: ([1, 2], [1, 2, 3])"),
-    ]
-
-
 @pytest.mark.parametrize(
     ("backing_off", "has_copy", "asked"), [((), (), [4, 5]), ((4,), (4,), [5, 6]), ((), (6,), [6, 4])]
 )

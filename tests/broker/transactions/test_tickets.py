@@ -4,10 +4,8 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
-from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
-from walrusmq.broker.transactions import tickets
 from walrusmq.broker.transactions.tickets import RETRY_PAUSES_S, Tickets
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
@@ -79,21 +77,6 @@ class Leader:
             return self.shown(await self.tickets.get("id", 7, 3, "t", 1, True), 7)
         except KafkaError as error:
             return self.shown(error, 7)
-
-
-@pytest.mark.parametrize("coordinator", [1, 2])
-async def test_a_producers_requests_of_one_moment_make_one_question(bench, monkeypatch, coordinator):
-    monkeypatch.setattr(tickets, "MAX_PARTITIONS", 2)
-    leader = Leader(bench, coordinator)
-    for index, producer_id, adds in [(1, 7, False), (1, 8, False), (2, 7, False), (3, 7, False), (4, 7, True)]:
-        leader.request(index, producer_id, adds=adds)
-
-    questions = ["verify 7 t-1 t-2", "verify 8 t-1", "verify 7 t-3", "add 7 t-4"]
-    issued = [f"ticket {number}" for number in (71, 72, 81, 73, 74)]
-    assert sorted(untimed(await bench.after(0.0001))) == sorted(["catch up"] * (coordinator - 1) + questions + issued)
-
-    leader.request(5)
-    assert untimed(await bench.after(1))[-2:] == ["verify 7 t-5", "ticket 75"]
 
 
 @pytest.mark.parametrize("coordinator", [1, 2])

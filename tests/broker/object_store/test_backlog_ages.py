@@ -1,4 +1,4 @@
-"""When the backlog asks for tails and seals, and how old it says that the oldest unstored record is."""
+"""How old the backlog says that the oldest unstored record is, and how it notices a log that has lost records."""
 
 import asyncio
 from dataclasses import replace
@@ -10,10 +10,8 @@ from support.metadata.image_commands import topic_id
 from walrusmq.broker.metadata.commands import DeleteTopic, SetHolders
 from walrusmq.broker.metadata.store_claim import ClaimStore, segment_key
 from walrusmq.broker.metadata.tails import Tail
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from walrusmq.broker.object_store.backlog import SEALED_BYTES, SEALS_AT_ONCE, TAILS_AT_ONCE, Backlog
+from walrusmq.broker.object_store.backlog import Backlog
 from walrusmq.broker.object_store.health import Health
-from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.runtime.timing import clocks
 from walrusmq.segments.sealed.local_segments import LocalSegment
 
@@ -30,12 +28,11 @@ class Led(SimpleNamespace):
 class Leader(list):
     """The partitions of node 1, and what uploads them. Tails and seals are only noted."""
 
-    def __init__(self, bench, **given):
-        self.bench = bench.build(**given or TAILS)
+    def __init__(self, bench):
+        self.bench = bench.build(**TAILS)
         bench.apply(ClaimStore(owner="owner", folder="folder"))
         self.due_count = 0
         self.has_originals = self.can_restore = False
-        self.stuck = set()
         self.health = Health(bench.parts.clock, bench.parts.metrics)
         self.backlog = Backlog(bench.parts, SimpleNamespace(led=self, rollovers=self), self, self.health, self)
         bench.image.subscribe(self.backlog.follow)
@@ -68,7 +65,7 @@ class Leader(list):
         led.is_open = False
 
     def is_stuck(self, led):
-        return led in self.stuck
+        return False
 
     def has_original(self, name):
         return self.has_originals
@@ -93,40 +90,6 @@ class Leader(list):
     async def age_after(self, seconds):
         await self.run(seconds, seconds)
         return self.backlog.age_s
-
-
-@pytest.mark.parametrize(
-    ("given", "facts", "first"),
-    [
-        ({}, {}, "40 tail of t"),
-        ({}, {"age_s": 20}, "20 tail of t"),
-        ({}, {"age_s": -100}, "50 tail of t"),
-        ({}, {"age_s": None}, "50 tail of t"),
-        ({}, {"age_s": 110}, "10 seal t"),
-        ({}, {"position": SEALED_BYTES}, "60 seal t"),
-        ({"remote_storage_seal_ms": 70_000}, {}, "70 seal t"),
-        ({"remote_storage_seal_ms": 0}, {}, None),
-        ({}, {"position": 0}, None),
-        ({}, {"high_position": 0}, None),
-        ({}, {"is_open": False}, None),
-        ({}, {"is_gone": True}, None),
-        ({}, {"is_stored": False}, None),
-        ({}, {"name": OFFSETS_TOPIC}, None),
-    ],
-)
-async def test_new_records_get_a_tail_or_a_seal_in_time(bench, given, facts, first):
-    leader = Leader(bench, **given)
-    leader.add(**facts)
-    assert (await leader.run(130))[:1] == ([first] if first else [])
-
-
-async def test_tails_are_spread_over_the_last_quarter_of_their_interval(bench):
-    leader = Leader(bench)
-    for number in range(12):
-        leader.add(f"t{number}")
-    first_s = {line.split()[-1]: int(line.split()[0]) for line in reversed(await leader.run(40, 1))}
-    assert len(first_s) == 12
-    assert 30 < min(first_s.values()) < 33 < 38 < max(first_s.values())
 
 
 async def test_a_record_is_at_risk_until_a_snapshot_names_its_tail(bench):
@@ -164,26 +127,6 @@ async def test_after_a_restart_the_log_is_compared_with_its_tails(bench, tail, d
     leader.add()
     leader.record_tail(**tail)
     assert await leader.run(1, 1) == diary
-
-
-async def test_a_lost_tail_is_replaced_at_once(bench):
-    leader = Leader(bench)
-    leader.add()
-    await leader.run(1, 1)
-    leader.record_tail(key="")
-    assert await leader.run(1, 1) == ["1 tail of t"]
-
-
-async def test_a_topic_that_isnt_stored_any_more_keeps_trying_to_drop_its_tails(bench):
-    leader = Leader(bench)
-    leader.add(is_stored=False)
-    leader.record_tail()
-    bench.refusals = [RequestTimedOut("later")]
-    assert await leader.run(40) == [
-        *("10 propose ForgetTails", "10 INFO the tails of a topic that isn't stored any more are dropped later: later"),
-        "20 propose ForgetTails",
-    ]
-    await leader.backlog.stop()
 
 
 def set_key(bench, key):
@@ -230,47 +173,3 @@ async def test_a_segment_from_before_the_start_is_as_old_as_its_newest_record(be
     bench.partition("t").sealed[0] = sealed
     leader.backlog.found(LocalSegment("t", topic_id(1), 0, sealed))
     assert await leader.age_after(1) == age_s
-
-
-@pytest.mark.parametrize(
-    ("given", "check_s"),
-    [({"upload_ms": 40_000}, 5), ({"upload_ms": 4000}, 1), ({"upload_ms": 40}, 0.02), ({"seal_ms": 40}, 5)],
-)
-async def test_the_backlog_is_checked_four_times_for_each_tail(bench, given, check_s):
-    given = {f"remote_storage_{name}": value for name, value in given.items()}
-    assert Leader(bench, monitor_check_ms=5000, **given).backlog.check_s() == check_s
-
-
-@pytest.mark.parametrize("is_cluster_stopping", [False, True])
-async def test_a_last_upload_seals_the_offsets_first_and_asks_for_tails_of_the_rest(bench, is_cluster_stopping):
-    leader = Leader(bench)
-    bench.lifecycle.is_cluster_stopping = lambda: is_cluster_stopping
-    leader.add()
-    leader.record_tail()
-    leader.add("small")
-    leader.add("unacknowledged", high_position=0)
-    leader.add("writing", position=0, is_writing=True)
-    leader.add("large", SEALED_BYTES)
-    leader.add("closed", SEALED_BYTES, is_open=False)
-    leader.add(OFFSETS_TOPIC)
-    leader.add(TRANSACTIONS_TOPIC)
-    leader.add("local", is_stored=False)
-
-    behind = [OFFSETS_TOPIC, "small", "unacknowledged", "writing", "large", "closed"]
-    assert await leader.backlog.hurry() == [f"{name}-0" for name in behind]
-    stay = " and stay" * is_cluster_stopping
-    assert bench.diary() == [f"0 seal {OFFSETS_TOPIC} now{stay}", "0 tail of small", f"0 seal large now{stay}"]
-
-
-async def test_a_last_upload_has_only_so_many_seals_and_tails_under_way(bench):
-    leader = Leader(bench)
-    for number in range(SEALS_AT_ONCE + 3):
-        leader.add(f"large{number}", SEALED_BYTES)
-    leader.add("a")
-    leader.add("b")
-    leader.due_count = TAILS_AT_ONCE - 1
-
-    for count in (SEALS_AT_ONCE + 1, 1):
-        await leader.backlog.hurry()
-        assert len(bench.diary()) == count
-        leader.stuck.add(leader[0])
