@@ -36,7 +36,7 @@ class PartitionFolders:
         self.names: set[str] = set()
         """The names of the folders that are known to exist."""
         self._was_set_aside: set[str] = set()
-        self._unwritten_marks: set[str] = set()
+        self._unwritten_marks = resources.commit.journal.unwritten_marks
         self._removes_until_s = float("inf")
 
     def list_all(self) -> None:

@@ -274,10 +274,12 @@ class JournaledLog:
     producers: bytes | None = None
     """The content of its `.producers` file, if that isn't synced yet."""
 
-    def place(self, files: Files, topics_folder: str) -> tuple[PartitionFolder, str]:
+    def place(
+        self, files: Files, topics_folder: str, unwritten_marks: set[str] | None = None
+    ) -> tuple[PartitionFolder, str]:
         """The log's folder and its path."""
         topic_id, index, segment_id = _LOG_ID.unpack(self.log_id)
-        folder = PartitionFolder(files, topics_folder, self.topic or "", topic_id, index)
+        folder = PartitionFolder(files, topics_folder, self.topic or "", topic_id, index, unwritten_marks)
         return folder, folder.file(segment_id, LOG)
 
     def is_in_log(self, files: Files, topics_folder: str) -> bool:
@@ -296,14 +298,18 @@ class JournaledLog:
         """How much of the log was durable. An entry is made only once the log's earlier bytes are durable."""
         return max((position + len(data) for position, data in self.runs), default=0)
 
-    def replay(self, files: Files, topics_folder: str, *, is_copy: bool = False) -> None:
+    def replay(
+        self, files: Files, topics_folder: str, unwritten_marks: set[str] | None = None, *, is_copy: bool = False
+    ) -> None:
         """Write the bytes to the log, and sync it. For a new log, sync its folders too. Raises OSError.
 
         Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache. If
         the log ends before the journal's bytes begin, this leaves a hole, which recovery treats as corruption. In a
         restored backup (`is_copy`), the replay stops there instead.
+
+        A failed sync leaves a mark, because it may also have dropped bytes of the log that the journal doesn't have.
         """
-        folder, path = self.place(files, topics_folder)
+        folder, path = self.place(files, topics_folder, unwritten_marks)
         if self.topic is not None:
             folder.create(path)
         elif not files.exists(path):
@@ -318,7 +324,8 @@ class JournaledLog:
                 if position > files.size(fd):  # recovery must not start at a checkpoint after the hole
                     folder.remove_checkpoints()
                 write_exactly(files, fd, data, position)
-            files.fdatasync(fd)
+            _, _, segment_id = _LOG_ID.unpack(self.log_id)
+            folder.sync_log(fd, segment_id)
         finally:
             files.close(fd)
 

@@ -95,6 +95,8 @@ class Journal:
         self._files = files
         self._sync_failed = sync_failed
         self._folder = ""
+        self.unwritten_marks: set[str] = set()
+        """The store's marks of failed syncs that the disk had no room for: see `PartitionFolder`."""
 
         self.expected = ExpectedFiles(files)
         self._listed: set[JournalFile] = set()
@@ -211,7 +213,7 @@ class Journal:
 
     def _replay(self, log: JournaledLog, replayed: set[bytes]) -> None:
         try:
-            log.replay(self._files, self._folder, is_copy=self._is_copy)
+            log.replay(self._files, self._folder, self.unwritten_marks, is_copy=self._is_copy)
         except OSError as error:
             self._postpone(log, error)
         else:
@@ -261,7 +263,7 @@ class Journal:
         try:
             if DiskSpace.of(self._files, self._folder).free_bytes > needed_bytes:
                 for log in waiting.logs:
-                    log.replay(self._files, self._folder, is_copy=self._is_copy)
+                    log.replay(self._files, self._folder, self.unwritten_marks, is_copy=self._is_copy)
                 self._cancel(waiting.logs)
                 del self._postponed[path]
                 logger.info("replayed the journal for %s, now that the disk takes it", path)
@@ -505,7 +507,7 @@ class Journal:
             found = journaled_logs(frame for file in self._pair for frame in file.frames())
             for log in failed:
                 if log.id in found:
-                    found[log.id].replay(self._files, self._folder)
+                    found[log.id].replay(self._files, self._folder, self.unwritten_marks)
 
     def _is_disk_tight(self) -> bool:
         try:

@@ -58,12 +58,14 @@ class Crashed:
         self.written: list[bytes] = []
         self._durable, self._behind = durable, behind
 
-    async def crash(self) -> None:
+    async def crash(self, *, is_start_in_journal: bool = True) -> None:
         store = a_store(self.folder, self.disk)
         partition = a_partition(store, self.image)
         for number in range(3):
             await self._append(partition, number)
         await roll(partition, self.image)
+        if not is_start_in_journal:
+            await store.background.run(store.resources.commit.journal.flush)
         for number in range(3, 3 + self._durable):
             await self._append(partition, number)
         self.durable_entries = partition.high_watermark
@@ -420,9 +422,12 @@ def a_log_of(store: SegmentStore) -> str:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("is_full", [False, True], ids=["room for the mark", "no room for the mark"])
-async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(tmp_path, seed, is_full):
+@pytest.mark.parametrize("is_replayed", [False, True], ids=["in the scan", "in the journal's replay"])
+async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(
+    tmp_path, seed, is_full, is_replayed
+):
     crashed = Crashed(tmp_path, durable=1, behind=2)
-    await crashed.crash()
+    await crashed.crash(is_start_in_journal=is_replayed)
     disk = crashed.disk
     disk.chance.seed(seed)
     disk.fail("fdatasync", path="0000000002.log")
@@ -430,6 +435,7 @@ async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the
     store = a_store(tmp_path, disk)
     with pytest.raises(OSError, match="Input/output"):
         a_partition(store, crashed.image)
+    await store.background.drained()
     assert values(read_all(a_partition(store, crashed.image))) == crashed.written
     disk.power_off()
     await store.stop()
