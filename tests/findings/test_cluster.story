@@ -65,7 +65,7 @@
 | problem: node 1 has stepped aside: it is broken. Clients wait for it [check the disk. The node comes back by itself once that works]
 >>> judge(dead | {"disk_problem": "the disk is fine", "faulty_part": 2})
 | problem: node 1 has stepped aside: the disk is fine [check the network. The node comes back by itself once that works]
->>> judge(dead | {"disk_problem": "the disk is old"}, dead | {"disk_problem": "no link"}, count=5)
+>>> judge(dead | {"disk_problem": "the disk is old", "faulty_part": 1}, dead | {"disk_problem": "no link"}, count=5)
 | problem: node 1 has stepped aside: the disk is old [check the disk. The node comes back by itself once that works]
 | problem: node 2 has stepped aside: no link [check the network. The node comes back by itself once that works]
 >>> judge({"slow_sync_ms": 1500}, problems=["node 2 hasn't answered"])

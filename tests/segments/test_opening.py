@@ -45,6 +45,7 @@ class Restarted:
         partition = a_partition(store, self.image)
         append(partition, "sealed", producer=Producer(7, 0, 0))
         await roll(partition, self.image)
+        await store.background.run(store.resources.commit.journal.flush)  # or its replay would bring the files back
         await acknowledged(partition, append(partition, "open", producer=Producer(7, 0, 1)).end_offset)
         if ending == "kill":
             self.disk.power_off()

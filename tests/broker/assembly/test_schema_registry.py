@@ -15,11 +15,8 @@ async def test_a_registry_without_its_libraries_stops_the_start(bench, monkeypat
         raise formats.MissingExtra("it is missing")
 
     monkeypatch.setattr(formats, "require", require)
-    registry = SchemaRegistry(
-        bench.build(schema_registry=is_on).parts,
-        SimpleNamespace(cluster=SimpleNamespace(register_handlers=lambda _: None)),
-        None,
-    )
+    services = SimpleNamespace(cluster=SimpleNamespace(register_handlers=lambda _: None))
+    registry = SchemaRegistry(bench.build(schema_registry=is_on).parts, services, None)
     if not is_on:
         registry.check_extra()
         return

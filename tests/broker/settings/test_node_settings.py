@@ -39,6 +39,7 @@ OTHER_TEXTS = {
     "join": "10.0.0.1:9093,node2.example.com:9093",
     "health.listen": "0.0.0.0:19099",
     "join.or.found": "true",
+    "allow.incomplete.backup": "true",
     "advertised.loopback.adapt": "false",
     "previous.cluster.secret": "the secret of last year",
     "allow.plaintext.nodes": "true",

@@ -161,14 +161,9 @@ def three_voters(*states: str, controller_id: int = 1) -> DescribeClusterRespons
 
 @pytest.mark.parametrize(
     ("part", "text", "advice"),
-    [
-        (FaultyPart.DISK, "any words", "check the disk"),
-        (FaultyPart.NETWORK, "the disk is fine", "check the network"),
-        (FaultyPart.NONE, "the disk of /data failed", "check the disk"),
-        (FaultyPart.NONE, "its network failed", "check the network"),
-    ],
+    [(FaultyPart.DISK, "any words", "check the disk"), (FaultyPart.NETWORK, "the disk is fine", "check the network")],
 )
-def test_the_advice_names_the_faulty_part_even_if_an_older_node_sends_only_text(part, text, advice) -> None:
+def test_the_advice_names_the_faulty_part_whatever_the_text_says(part, text, advice) -> None:
     cluster = three_voters("live", "live", "dead")
     cluster.details[2].faulty_part = part
     cluster.details[2].disk_problem = text

@@ -442,7 +442,7 @@ async def test_corrupted_traffic_never_takes_a_node_down(secret: str | None) -> 
                         await session(raw)
             assert are_linked(living, other)
             assert living.events == [("up", 1)]
-            await until(lambda: len(living.transport._acceptor.connections) <= 3)
+            await until(lambda: len(living.transport._acceptor.connections) <= 4)
             await other.stop()
 
     await story()

@@ -58,7 +58,7 @@ def test_two_nodes_of_a_cluster_learn_who_the_other_is(secret: str | None, purpo
     asks = dialer(identity(1, incarnation=17), purpose=purpose, secret=secret)
     answers = Acceptor(identity(2, incarnation=5), secret=secret)
     seen_by_1, seen_by_2 = meet(asks, answers)
-    assert seen_by_1 == Peer(2, 5, bytes([2]) * 16, purpose, 0, secret is not None)
+    assert seen_by_1 == Peer(2, 5, bytes([2]) * 16, purpose, 0, secret is not None, has_gate=True)
     assert seen_by_2 == Peer(1, 17, bytes([1]) * 16, purpose, 0, secret is not None)
     assert answers.admitted == [seen_by_2]
 

@@ -198,7 +198,7 @@ async def test_an_idle_connection_that_died_is_noticed_too() -> None:
 async def test_idle_connections_between_live_nodes_stay_open(virtual_time) -> None:
     nodes = one, other = await cluster(2)
     await asyncio.sleep((3 * QUICK.idle_ping_ms + QUICK.control_silence_ms) / 1000)
-    assert [node.transport.counters.connections_dialed for node in nodes] == [3, 3]
+    assert [node.transport.counters.connections_dialed for node in nodes] == [4, 4]
     assert not any(node.transport.counters.connections_lost for node in nodes)
     assert are_linked(one, other)
     await stop_all(list(nodes))

@@ -127,7 +127,7 @@ async def test_handler_errors_become_error_codes_and_keep_the_connection_open(ca
     other.answer = lambda request, peer: fail(NoController("x" * 40_000))
     assert len((await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)).error_message) == 1000
     assert "a NodeHeartbeat request of node 1 failed" in caplog.text
-    assert (one.transport.counters.connections_dialed, one.transport.counters.connections_lost) == (3, {})
+    assert (one.transport.counters.connections_dialed, one.transport.counters.connections_lost) == (4, {})
     await stop_all(list(nodes))
 
 
@@ -290,7 +290,7 @@ async def test_connections_without_a_proof_can_be_dropped_in_both_directions(vir
     one.transport.drop_unproven()
     await asyncio.sleep(1)
 
-    assert [node.transport.counters.connections_lost for node in nodes] == [{} if secret else {"closed": 3}] * 2
+    assert [node.transport.counters.connections_lost for node in nodes] == [{} if secret else {"closed": 4}] * 2
     assert are_linked(one, other)
     await stop_all(nodes)
 

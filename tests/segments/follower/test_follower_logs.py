@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from support.disks.crash_disk import CrashDisk
-from support.segments.followers import KEY, SEGMENT, Follower, take
-from support.segments.segment_stores import TOPIC_ID, a_store
+from support.segments.followers import KEY, Follower, take
+from support.segments.segment_stores import a_store
 from support.waiting import until
 
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
@@ -130,24 +130,6 @@ async def test_a_log_that_is_shorter_than_it_was_is_a_loss(
     await node.crash(meanwhile=lambda: node.path.write_bytes(BATCHES[0]))
     assert (await node.recovered()).log.end_offset == 1
     assert node.losses
-    await node.store.stop()
-
-
-@pytest.mark.parametrize("is_in_journal", [False, True])
-async def test_an_offer_syncs_the_name_of_its_folder_unless_the_log_has(tmp_path, monkeypatch, is_in_journal):
-    monkeypatch.setattr("walrusmq.segments.sync.commit.FLUSH_S", 3600)
-    node = Follower(tmp_path)
-    replica, other = node.follow(), node.store.follow("t", (TOPIC_ID, 1), SEGMENT, node.config)
-    await asyncio.gather(take(replica, BATCHES[0]), take(other, BATCHES[0]))
-    await asyncio.gather(take(replica, BATCHES[1]), take(other, BATCHES[1]))  # two logs in one round share the journal
-    if not is_in_journal:
-        await replica.finish(replica.log.position)
-    assert node.store.resources.commit.journal.has(replica.log) == is_in_journal
-    synced, sync_folder = [], node.disk.sync_folder
-    node.disk.sync_folder = lambda path: (synced.append(Path(path)), sync_folder(path))
-    await node.store.accept_offer("t", *KEY, 2, 2, encode_snapshot(replica.producers.snapshot(0)))
-    assert node.path.parent in synced
-    assert (tmp_path / "topics" in synced) == is_in_journal
     await node.store.stop()
 
 

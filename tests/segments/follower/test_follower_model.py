@@ -474,6 +474,7 @@ async def test_queued_batches_share_their_trips_to_the_thread(tmp_path, monkeypa
     monkeypatch.setattr(follower_log, "MAX_JOINED_BYTES", 3 * len(BATCH))
     node = Follower(tmp_path, segment=replace(SEGMENT, is_synced=False))
     await node.store.accept_offer("t", *KEY, SEGMENT.id, 0, producers(7))
+    await node.store.background.run(node.store.resources.commit.journal.flush)
     node.store.slow_writes.report_slow("another log", 1.0)
     node.disk.calls.clear()
 

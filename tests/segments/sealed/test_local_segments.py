@@ -54,6 +54,7 @@ async def test_the_producers_of_an_accepted_offer_survive_a_power_cut(tmp_path: 
     disk.power_off()
     await store.stop()
     disk.power_on()
+    await a_store(tmp_path, disk).stop()  # it replays the journal
     assert [path.stem for path in tmp_path.glob("topics/*/*.producers")] == ["0000000002"]  # noqa: ASYNC240
 
 

@@ -327,7 +327,7 @@ async def test_a_backup_of_a_running_node_has_no_holes_whatever_it_copies_first(
     restored = Journaled(tmp_path / "copy", CrashDisk(tmp_path / "copy")).start(is_restored=True)
     sizes = [path.stat().st_size for path in sorted(tmp_path.glob("copy/topics/*/*.log"))]
     one = sizes[0] if first == "logs" else sizes[0] // 3
-    assert sizes == ([one, one] if first == "logs" else [3 * one, 2 * one, one])
+    assert sizes == ([one, one, one] if first == "logs" else [3 * one, 2 * one, one])
     restored.acknowledged = before
     restored.check()
     await restored.kill()
