@@ -56,6 +56,7 @@ from walrusmq.protocol.messages.group_records import (
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.leader.transaction_admission import Origin
@@ -110,7 +111,7 @@ class GroupShard:
         self.made_ms = now_ms
         self._taken_over_ms = 0
         """When this node began to load the shard; 0 if there was nothing to load."""
-        self._newest_connections_ms: dict[int, float] = {}
+        self._newest_connections_ms: BoundedDict[int, float] = BoundedDict(MAX_CONNECTIONS_KEPT)
         """When each producer opened its newest connection, by producer id. The least recently used comes first."""
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
@@ -376,10 +377,7 @@ class GroupShard:
         newest = self._newest_connections_ms
         if connected_ms < newest.get(producer_id, self._taken_over_ms):
             raise OldConnection("the producer may have given up this commit, and begun its next transaction")
-        newest.pop(producer_id, None)
         newest[producer_id] = connected_ms
-        if len(newest) > MAX_CONNECTIONS_KEPT:
-            del newest[next(iter(newest))]
 
     def end_transaction(self, marker: Marker, to: object) -> None:
         """Store a marker, and reply once it has been applied."""
