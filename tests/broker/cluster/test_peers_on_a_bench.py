@@ -18,11 +18,11 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.settings.sources import IMAGE_VARIABLE
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, PeerUnreachable
+from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.protocol.messages.internal import LAST_VERSION, RELAY_KEY, Purpose
-from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
+from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest
 from walrusmq.protocol.messages.internal.relay import RelayRequest
 from walrusmq.protocol.primitives import ZERO_UUID
@@ -292,8 +292,7 @@ class Relaying:
     def __init__(self, bench, nodes, links, node_id):
         self.bench, self.nodes, self.links = bench, nodes, links
         self.identity = SimpleNamespace(node_id=node_id)
-        self.relays = Relays(self, self.serve, lambda sender, message: bench.note(f"{message.index} from {sender}"))
-        self.error = None
+        self.relays = Relays(self, None, lambda sender, message: bench.note(f"{message.index} from {sender}"))
 
     @property
     def peers_up(self):
@@ -308,24 +307,11 @@ class Relaying:
     async def request(self, node_id, request, timeout_ms):
         me = self.identity.node_id
         self.bench.note(f"{me}>{node_id} {type(request).__name__.removesuffix('Request')} {timeout_ms}")
-        if self.error or not self.is_up(node_id):
-            raise self.error or PeerUnreachable("no link")
+        if not self.is_up(node_id):
+            raise PeerUnreachable("no link")
 
         await asyncio.sleep(0.25)
-        target = self.nodes[node_id]
-        return await (target.relays.answer if isinstance(request, RelayRequest) else target.serve)(request, peer(me))
-
-    async def serve(self, request, peer):
-        return ForwardProposeResponse(index=len(request.command), term=peer.node_id)
-
-    async def ask(self, request=None):
-        try:
-            response = await self.relays.request(2, request or ForwardProposeRequest(command=b"abc"), 5000)
-        except (NotSent, OutcomeUnknown) as error:
-            return [*untimed(self.bench.diary()), f"{type(error).__name__}: {error}"]
-
-        assert response == ForwardProposeResponse(index=3, term=1)
-        return untimed(self.bench.diary())
+        return await self.nodes[node_id].relays.answer(request, peer(me))
 
 
 def peer(node_id):

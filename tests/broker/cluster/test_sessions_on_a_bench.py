@@ -157,7 +157,6 @@ class Member:
         self.run = SimpleNamespace(id=b"r" * 16, previous_id=b"p" * 16, loss=Loss.NONE, lost_segments=[])
         self.run.has_news = False
         self.run.store = bench.noting("store run", 0)
-        self.run.lose_records = self._lose_records
         self.host = "10.0.0.2"
         self.cannot_replicate = False
         self.answer = NodeHeartbeatResponse(reserve_used_percent=7)
@@ -176,12 +175,6 @@ class Member:
             lambda: self.cannot_replicate,
         )
         self.heartbeats = Heartbeats(bench.parts, self.registration, self.aside, self._send, self._live_until)
-
-    def _lose_records(self, only):
-        if only is None:
-            self.run.loss = Loss.ANY
-        else:
-            self.run.lost_segments.append(only)
 
     def _session_changed(self):
         self.bench.note("session begins" if self.session.incarnation >= 0 else "no session")
@@ -316,6 +309,33 @@ async def keep_checking(member, seconds):
 
 BACK = "WARNING this node is back, and serves clients again"
 PERMISSION = NodeHeartbeatResponse(may_step_aside=True)
+
+
+async def test_a_node_steps_aside_with_permission_and_waits_longer_after_each_relapse(bench, member):
+    for healthy_s, backoff_s in ((0, 0), (0, 1), (50, 2), (61, 0), (0, 1)):
+        await bench.after(healthy_s)
+        member.break_disk("it hangs")
+        member.aside.check()
+        member.aside.answered(NodeHeartbeatResponse(live_incarnation=member.session.incarnation))
+        assert (member.aside.problem, bench.lifecycle.is_aside) == ("it hangs", False)
+
+        incarnation = member.session.incarnation
+        for _ in range(2):
+            member.aside.answered(NodeHeartbeatResponse(may_step_aside=True, live_incarnation=incarnation))
+        assert untimed(await bench.after(0.25)) == [
+            "ERROR this node steps aside, and other nodes take over its partitions and clients. It comes back by "
+            "itself once the disk works. For now, it hangs",
+            *("no session", "reject True", "propose EndSession"),
+        ]
+        assert await keep_checking(member, 3) == []
+
+        member.break_disk("")
+        assert member.aside.problem == f"the disk of /data failed, and must work for {max(backoff_s, 1)} s first"
+        back_s = backoff_s + 0.5
+        assert await keep_checking(member, back_s) == [
+            *(f"{back_s - 0.25:g} propose RegisterNode", f"{back_s:g} {BACK}", f"{back_s:g} reject False"),
+        ]
+        assert (member.aside.problem, bench.lifecycle.is_aside) == ("", False)
 
 
 async def test_three_seconds_without_replication_are_a_fault_of_the_network(bench, member):

@@ -6,7 +6,7 @@ import asyncio
 import errno
 import shutil
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, nullcontext
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
@@ -36,7 +36,6 @@ from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
-    InvalidRequest,
     KafkaStorageError,
     NotEnoughReplicas,
     ReplicaNotAvailable,
@@ -304,8 +303,8 @@ async def test_a_holder_that_may_have_the_gaps_delays_compaction_until_it_is_rep
         assert offsets_of(one) == [1, 3, 4, 5]
 
 
-@pytest.mark.parametrize("error", [TransportError, KafkaStorageError, InvalidRequest])
-async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction_unless_its_release_has_none(
+@pytest.mark.parametrize("error", [TransportError, KafkaStorageError])
+async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
     async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
@@ -320,7 +319,7 @@ async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction_unless_
 
         with monkeypatch.context() as broken:
             broken.setattr(ReplicaReads, "read", read_all_but_gaps)
-            with nullcontext() if error is InvalidRequest else pytest.raises(ReplicaNotAvailable, match="no gaps"):
+            with pytest.raises(ReplicaNotAvailable, match="no gaps"):
                 await one.partitions.cleaner.compact_all()
         await one.partitions.cleaner.compact_all()
         assert offsets_of(one) == [1, 3, 4, 5]

@@ -160,6 +160,18 @@ async def test_a_load_replays_the_live_records_or_all_and_warns_of_unknown_ones(
     assert untimed(await bench.after(1)) == [*lines[:-1], warning, lines[-1], "finish 0", "serve 0"]
 
 
+async def test_a_partition_that_cannot_be_read_is_tried_ever_more_rarely(bench, build):
+    node = build()
+    node.log.read_errors = [KafkaStorageError("EIO")] * 7
+
+    node.shards.start()
+    lines = await bench.after(60)
+    failure = "state/0 can't be read, so what it stores is unavailable (EIO): retrying"
+    assert lines[:4] == [f"0 INFO {failure}", "0 unload 0", f"0.2 ERROR {failure}", "0.2 unload 0"]
+    assert [line.split()[0] for line in lines[4::2]] == ["0.6", "1.4", "3", "6.2", "11.2", "16.2", "16.2"]
+    assert untimed(lines[-3:]) == LOADED
+
+
 def replace_image(node, change):
     """Apply a change as a snapshot of the metadata does: without its commands."""
     node.sees_commands = False

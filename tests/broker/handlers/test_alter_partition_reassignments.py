@@ -31,7 +31,6 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
         (1, [1], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         (0, None, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS),
         (0, [], ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-        (0, [1, 2], ErrorCode.INVALID_REPLICA_ASSIGNMENT),
         (0, [9], ErrorCode.INVALID_REPLICA_ASSIGNMENT),
         (0, [2], ErrorCode.INVALID_REPLICA_ASSIGNMENT),  # it is dead
     ],

@@ -26,7 +26,7 @@ class Led(SimpleNamespace):
 
 
 class Leader(list):
-    """The partitions of node 1, and what uploads them. Tails and seals are only noted."""
+    """The partitions of node 1, and what uploads them. Tails are only noted."""
 
     def __init__(self, bench):
         self.bench = bench.build(**TAILS)
@@ -59,13 +59,6 @@ class Leader(list):
     def store_soon(self, led):
         self.due_count += 1
         self.bench.note(f"tail of {led.topic}")
-
-    def begin(self, led, reason, next_leader=None):
-        self.bench.note(f"seal {led.topic}{'' if led.is_open else ' now'}{' and stay' if next_leader else ''}")
-        led.is_open = False
-
-    def is_stuck(self, led):
-        return False
 
     def has_original(self, name):
         return self.has_originals

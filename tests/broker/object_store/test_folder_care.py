@@ -292,12 +292,6 @@ async def test_missing_objects_are_repaired_and_reported_if_no_node_has_them(ben
     assert store.lines() == ["can be swept"] * 2
 
 
-@pytest.mark.parametrize(("delay_ms", "interval_s"), [(0, 0.2), (8000, 2), (86_400_000, 900)])
-async def test_the_interval_of_sweeps(bench, store, delay_ms, interval_s):
-    bench.parts.settings.remote_storage_delete_delay_ms = delay_ms
-    assert store.sweeper.interval_s() == interval_s
-
-
 async def test_an_object_is_read_in_order_and_each_fault_is_reported(bench, store, monkeypatch):
     monkeypatch.setattr(downloads, "COPIED_BYTES", 300)
     segment, reader = store.seal("a", blocks=5), store.downloads

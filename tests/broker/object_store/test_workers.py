@@ -96,9 +96,6 @@ class Node:
         key = current.segment.stored_key if stored_key is None else stored_key
         sealed[sealed.index(current.segment)] = replace(current.segment, holders=tuple(holders), stored_key=key)
 
-    async def run(self, *name_and_work):
-        return name_and_work[-1]()
-
     def folder_of(self, current):
         return SimpleNamespace(log_of=lambda segment: b"local")
 

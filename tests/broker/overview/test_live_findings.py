@@ -1,4 +1,4 @@
-"""When an open page renews each kind of evidence, and which findings a viewer gets. The test plays the diagnosis."""
+"""Which findings a viewer of the page gets. The test plays the diagnosis."""
 
 import asyncio
 from dataclasses import replace
@@ -89,46 +89,6 @@ async def test_which_findings_a_viewer_gets(bench, monkeypatch, hidden, is_faili
     await page.live.check_applications("lag")
     await page.live.update()
     assert (page.shown(), page.judged) == (shown, (1, ["problem"]))
-
-
-@pytest.mark.parametrize(
-    ("change", "lines"),
-    [
-        (lambda page: None, []),
-        (lambda page: page.bench.register(2), ["0 describe", "0 count"]),
-        (lambda page: page.bench.kill(2), ["0 describe", "0 count"]),
-        (lambda page: page.silent.add(2), ["0 describe"]),
-        (lambda page: setattr(page.bench.parts.proposer, "controller_id", 2), ["0 describe"]),
-        (lambda page: page.bench.create("t", 1), ["0 count"]),
-    ],
-)
-async def test_nodes_are_described_every_five_seconds_and_after_a_change(bench, monkeypatch, change, lines):
-    page = Page(bench, monkeypatch)
-    assert await page.run(7) == ["0 describe", "0 count", "5 describe"]
-
-    change(page)
-    assert await page.run(2) == lines
-
-    await page.live.stop()
-    assert await page.run(1) == ["0 forget", "0 describe", "0 count"]
-
-
-@pytest.mark.parametrize(("unwritable", "counted_s"), [(0, 12.24), (1, 1.24)])
-async def test_counting_takes_a_fiftieth_of_the_time_unless_partitions_are_down(
-    bench, monkeypatch, unwritable, counted_s
-):
-    page = Page(bench, monkeypatch)
-    page.count_s, page.unwritable = 0.24, unwritable
-    bench.at(1, bench.create, "t", 1)
-    counts = [line for line in await page.run(20) if "count" in line]
-    assert counts == ["0 count", f"{counted_s} count"]
-
-
-@pytest.mark.parametrize("is_known", [None, False, True])
-async def test_a_single_node_is_described_only_while_it_serves(bench, monkeypatch, is_known):
-    page = Page(bench, monkeypatch, nodes=1)
-    page.nodes = {} if is_known is None else {1: SimpleNamespace(health=SimpleNamespace(is_known=is_known))}
-    assert await page.run(1) == ["0 describe"] * bool(is_known) + ["0 count"]
 
 
 @pytest.mark.parametrize("meanwhile", [None, "permissions", "stop"])

@@ -8,14 +8,14 @@ import pytest
 from support.nodes.bench import untimed
 
 from walrusmq.broker.partitions.holder_requests import HolderRequests
-from walrusmq.broker.partitions.remote_reads import END_OF_TIME, RemoteReads
+from walrusmq.broker.partitions.remote_reads import END_OF_TIME, MAX_RANGE_BYTES, RemoteReads
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError
+from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
-from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
-from walrusmq.segments.segment import EpochSpan, SealedSegment
+from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
+from walrusmq.segments.segment import Abort, EpochSpan, SealedSegment
 
-CUT, REFUSAL = TransportError("cut"), InvalidRequest("no")
+CUT = TransportError("cut")
 
 
 class Holders:
@@ -78,12 +78,6 @@ class Reader(Holders):
     def __str__(self):
         return "t-4"
 
-    def at_offset(self, offset):
-        return offset // 100
-
-    def holds(self, segment):
-        return 1 in segment.holders
-
     def add_store(self):
         def noting(name, result, takes_s=None):
             note = self.bench.noting(f"store {name}", takes_s, result)
@@ -95,6 +89,24 @@ class Reader(Holders):
 
     def read(self, offset, max_bytes=15, *, minimum_one=False):
         return self.reads.read(self, self.sealed[offset // 100], offset, max_bytes, minimum_one)
+
+
+async def test_a_request_names_the_generation_and_gets_time_for_the_largest_batch(bench):
+    reader = Reader(bench, segment(0, 9_000_000), segment(1, 2_000_000, generation=6), max_message_bytes=3_000_000)
+    reader.answers[2] = ReadSegmentResponse(
+        records=b"x", next_offset=103, aborts=[SegmentAbort(producer_id=1, first_offset=2, marker_offset=3)]
+    )
+    reader.read(0, 1 << 30)
+    reader.read(101)
+    await asyncio.sleep(1)
+
+    named = partial(ReadSegmentRequest, topic_id=reader.topic_id, partition=4)
+    assert reader.asked == [
+        (named(segment_id=0, offset=0, max_bytes=MAX_RANGE_BYTES, generation=0), 8000),
+        (named(segment_id=1, offset=101, max_bytes=15, generation=6), 7000),
+    ]
+    records = reader.read(101)
+    assert (records, records.aborts) == (b"x", [Abort(1, 2, 3)])
 
 
 async def test_the_store_stands_in_for_dead_or_failing_holders(bench):

@@ -1,13 +1,16 @@
-"""The next leaders and the urgency of rollovers, and those on request. The logs are played."""
+"""The next leaders and the urgency of rollovers, those on request, and the lease. The logs are played."""
 
 import asyncio
 from types import SimpleNamespace
 
 import pytest
 from support.metadata.image_commands import topic_id
+from support.nodes.bench import untimed
 
+from walrusmq.broker.cluster.liveness import NEVER_S
 from walrusmq.broker.metadata.commands import AssignPartition, MarkAutomatic
 from walrusmq.broker.partitions import rollovers
+from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, TransportError
@@ -64,7 +67,6 @@ class Leader:
         self.unclean = set()
         self.check_soon = lambda: bench.note(f"failover of {len(self.unclean)}")
         monkeypatch.setattr(rollovers, "seal", self._seal)
-        monkeypatch.setattr(rollovers, "outline", self._outline)
         monkeypatch.setattr(rollovers, "encode_snapshot", bytes)
 
         self.rollovers = Rollovers(bench.parts, self, self._call, lambda: self)
@@ -84,16 +86,13 @@ class Leader:
     def why_not_led(self, *_):
         return NotLeaderOrFollower("it isn't open")
 
-    async def _seal(self, led, verb="seal"):
+    async def _seal(self, led):
         assert not led.is_open
-        self.bench.note(f"{verb} {led.topic}")
+        self.bench.note(f"seal {led.topic}")
         await asyncio.sleep(1)
         if led.seal_error:
             raise led.seal_error
         return SealedSegment(1, 1, 0, 0, 10, 100, 5, 6, (1,))
-
-    def _outline(self, led):
-        return self._seal(led, "outline")
 
     async def _call(self, node_id, request, timeout_ms, here=None):
         if isinstance(request, OfferSegmentRequest):
@@ -115,12 +114,6 @@ class Leader:
 
     def due_move(self, led):
         return self.due
-
-    async def roll_over(self, led, sealed, change, leaders):
-        await self.bench.commit(
-            f"{change.reason.name} to {change.next_leader} of {list(leaders)} {list(change.assigned)}"
-        )
-        self.bench.roll(led.topic)
 
 
 @pytest.fixture
@@ -253,3 +246,35 @@ async def test_an_unclean_election_is_allowed_only_while_its_request_lasts(bench
         set(),
     )
     assert bench.time.elapsed_s == pytest.approx(took_s, abs=0.051 if took_s == 10 else 0.001)
+
+
+@pytest.mark.parametrize(
+    ("until_s", "is_aside", "warns"), [(1, False, True), (NEVER_S, False, False), (1, True, False)]
+)
+async def test_a_lease_that_times_out_is_logged_counted_and_ends_the_waits_every_five_heartbeats(
+    bench, until_s, is_aside, warns
+):
+    class Lease:
+        is_valid = property(lambda self: self.valid_until_s > 2)
+
+    parts = bench.build().parts
+    leases = Leases(
+        parts.me, parts.image, Lease(), SimpleNamespace(count_leases=bench.noting("count")), parts.lifecycle
+    )
+    leases.on_lapsed, bench.lifecycle.is_aside = bench.noting("lapsed"), is_aside
+    bench.image.subscribe(leases.follow)
+
+    def beat(*untils_s):
+        for each in untils_s:
+            leases.lasts_until(each)
+        return [line.split()[0] if line[0].isupper() else line for line in untimed(bench.diary())]
+
+    bench.create("t", 1, partitions=3)
+    bench.roll("t", 2)
+    bench.create("u", 2)
+    assert beat(3, 3) == ["count granted 3", "count revoked 1"]
+    assert beat(*[until_s] * 4, 3) == ["count expired 2", *["WARNING"] * warns, "count granted 2", *["INFO"] * warns]
+    assert "lapsed" not in beat(*[until_s] * 4)
+    bench.create("v", 1)
+    assert [beat(*[until_s] * count) for count in (1, 4, 1)] == [["lapsed"], [], ["lapsed"]]
+    assert beat(3)[0] == "count granted 3"

@@ -35,7 +35,7 @@ class Node:
         self.held = SimpleNamespace(forget=lambda key: None)
         self.kept, self.counters = KeptLogs(bench.image, ()), SimpleNamespace(damaged_replicas=0)
         self.compaction, self.is_elsewhere, self.is_object_intact, self.has_given_up = None, True, True, False
-        self.errors, self.listing_errors, self.led = [], [], None
+        self.errors, self.listing_errors = [], []
         monkeypatch.setattr(inventory, "ReplicaRepair", lambda *_: self)
         monkeypatch.setattr(inventory, "first_offsets_in", lambda _, log: [100 * (log[0] - 1)])
         monkeypatch.setattr(inventory, "cut", lambda _, log, size: self.logs.update({log: size}))
@@ -44,9 +44,6 @@ class Node:
 
     def log_config(self, topic):
         return SimpleNamespace(compaction=self.compaction, file_delete_delay_ms=40_000)
-
-    def get(self, *_):
-        return self.led
 
     def holds(self, segment):
         return 1 in segment.holders
@@ -106,9 +103,6 @@ class Node:
 
     async def is_intact(self, segment):
         return self.is_object_intact
-
-    async def adopt(self, current):
-        self.bench.note("adopt")
 
     async def undo_salvage(self, held, generation):
         self.bench.note(f"undo with {generation}")

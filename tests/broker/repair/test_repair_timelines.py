@@ -121,6 +121,21 @@ async def test_a_node_that_doesnt_answer_is_waited_for_only_while_the_segment_is
     assert earliest_s <= asked_s <= latest_s
 
 
+async def test_a_repair_that_keeps_failing_is_reported_and_tried_at_once_when_the_nodes_change(bench):
+    sealed_on(bench.build(), [1, 2])
+    leader = Leader(bench)
+    leader.refusals = {3: [KafkaStorageError("full")] * 5}
+    problem = "segment 1 of t-0 can't be copied: node 3: full"
+    for seconds in (1, 2.9, 9):
+        bench.at(seconds, lambda: bench.note(f"{leader.reconciler.is_stuck}: {leader.reconciler.problem}"))
+    bench.at(3, bench.register, 2)
+
+    assert [line for line in await leader.run(10) if "hold" not in line] == [
+        *(f"1 False: {problem}", f"2.75 WARNING {problem}; retrying in 2 s", f"2.9 True: {problem}"),
+        *(f"3.25 {RECORDS}", "9 False: None"),
+    ]
+
+
 def assign(copies):
     return lambda bench: bench.apply(AssignPartition(topic_id=T, partition=1, copies=copies))
 

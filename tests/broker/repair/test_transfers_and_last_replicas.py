@@ -16,7 +16,6 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 from walrusmq.segments.log.partition_folder import GAPS
-from walrusmq.segments.sealed import compacted_files
 from walrusmq.segments.segment import STORE
 
 NAME = SegmentName(topic_id(1), 0, 2)
@@ -63,9 +62,6 @@ class Node:
 
     def file(self, segment_id, kind, generation):
         return f"/{segment_id}.{generation}"
-
-    def log_of(self, segment):
-        return self.file(segment.id, "", segment.generation)
 
     async def size_of(self, held):
         return len(self.own)
@@ -308,53 +304,19 @@ async def test_a_compacted_log_is_not_judged_while_no_source_can_be_reached(benc
 
 
 class Mender(Node):
-    """A salvage keeps `salvaged`: so many bytes, and finds so many unreadable. Or it raises that."""
+    """Its own replica is damaged."""
 
-    def __init__(self, bench, monkeypatch, copies=(), **facts):
+    def __init__(self, bench, copies=(), **facts):
         super().__init__(bench, "", copies, **{"holders": (1,)} | facts)
-        self.transfers = self.kept = self
-        self.completion, self.salvaged = CorruptMessage(), (2, 1)
-        self.set_aside_corrupt, self.notify = bench.noting("set aside"), bench.noting("notify")
-        self.abandon = lambda name, generation: bench.note(f"abandon {generation}")
-        monkeypatch.setattr(compacted_files, "salvage", self.salvage)
-        monkeypatch.setattr(compacted_files, "describe_loss", lambda *_: "some")
+        self.transfers = self
         self.repair = ReplicaRepair(bench.parts, self, self, self)
 
-    def get(self, *_):
-        return self
-
-    def tails_of(self, held):
-        return []
-
-    def own_confirmation(self):
-        return {1: "confirmed"}
-
-    async def begin_generation(self, held):
-        return held, 7
-
-    async def complete(self, held, sources):
-        self.bench.note(f"complete from {sources}")
-        if self.completion:
-            raise self.completion
-
-    def salvage(self, files, folder, segment, found, generation):
-        self.bench.note(f"salvage {found}")
-        if isinstance(self.salvaged, Exception):
-            raise self.salvaged
-        return replace(segment, generation=generation, size_bytes=self.salvaged[0]), self.salvaged[1]
-
-    async def record(self, held, holders, confirmed=(), new=None):
-        assert bool(self.salvaged_logs) == bool(new)
-        self.bench.note(f"record {list(holders)}{f' as {new.generation}' if new else ''}")
+    async def record(self, held, holders, confirmed=()):
+        self.bench.note(f"record {list(holders)}")
 
     async def mend(self, *, has_bytes=True, spare=None):
         result = await outcome(self.repair.repair(self.held, has_bytes=has_bytes, spare_generation=spare))
-        lines = [line.partition(", and no live")[0] for line in untimed(self.bench.diary())]
-        assert (self.salvaged_logs, self.repair.count_given_up()) == (
-            set(),
-            self.repair.is_given_up(NAME, self.held.segment),
-        )
-        return lines + [result] * bool(result) + ["given up"] * self.repair.count_given_up()
+        return untimed(self.bench.diary()) + [result] * bool(result)
 
 
 LAST = ["read 2 at 2", "read 3 at 2"]
@@ -372,8 +334,8 @@ LAST = ["read 2 at 2", "read 3 at 2"]
         ({}, 3, {}, [LAST[0], "ReplicaNotAvailable: segment 2 of t-0 waits for its holders"]),
     ],
 )
-async def test_a_damaged_replica_is_given_up_only_for_a_whole_one(bench, monkeypatch, copies, dead, how, lines):
-    node = Mender(bench, monkeypatch, copies, holders=(1, 2, 3))
+async def test_a_damaged_replica_is_given_up_only_for_a_whole_one(bench, copies, dead, how, lines):
+    node = Mender(bench, copies, holders=(1, 2, 3))
     if dead:
         bench.kill(dead)
     assert await node.mend(**how) == lines

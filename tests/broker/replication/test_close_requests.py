@@ -7,6 +7,8 @@ import pytest
 from support.metadata.image_commands import topic_id
 from support.nodes.embedded import batch_of
 
+from walrusmq.broker.metadata.commands import MoveLogStart
+from walrusmq.broker.replication import close_requests
 from walrusmq.broker.replication.close_requests import MAX_QUESTIONS, CloseHandler
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaStorageError, RequestTimedOut
 from walrusmq.protocol.messages.internal.close_segments import (
@@ -16,7 +18,7 @@ from walrusmq.protocol.messages.internal.close_segments import (
     Step,
 )
 from walrusmq.segments.follower.follower_log import CorruptAppend
-from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.log_config import Durability, LogConfig
 
 AT_WORK = Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it is still at work")
 
@@ -168,3 +170,19 @@ async def test_a_request_has_a_limited_number_of_questions(replica):
     for count in (0, MAX_QUESTIONS + 1):
         with pytest.raises(InvalidRequest):
             await replica.ask(*[question()] * count)
+
+
+@pytest.mark.parametrize(("size_bytes", "log_start", "frees_space"), [(0, 5, True), (0, 0, False), (9, 5, False)])
+async def test_the_offer_after_a_discard_may_use_the_reserve(
+    bench, replica, monkeypatch, size_bytes, log_start, frees_space
+):
+    async def accept_offer(parts, store, offer):
+        assert (offer.segment_id, offer.first_offset, offer.producers) == (2, 40, b"state")
+        assert (offer.must_lead, offer.frees_space) == (False, frees_space)
+        return frees_space
+
+    monkeypatch.setattr(close_requests, "accept_offer", accept_offer)
+    bench.apply(MoveLogStart(topic_id=topic_id(1), partition=0, log_start_offset=log_start))
+    replica.config = LogConfig(durability=Durability.BATCH if size_bytes else Durability.NEVER)
+    offer = question(Step.OFFER, size_bytes=size_bytes, next_first_offset=40, producers=b"state")
+    assert await replica.handler.answer(offer, 2) == Answer(may_lead=frees_space, is_synced=bool(size_bytes))

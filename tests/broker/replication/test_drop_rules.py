@@ -1,4 +1,4 @@
-"""Which followers a leader drops without a seal, and when it rolls over instead. The test plays the streams."""
+"""When a leader can't drop a follower without a seal. The test plays the streams."""
 
 import pytest
 from support.metadata.image_commands import topic_id
@@ -21,10 +21,6 @@ class Streamed:
     def __init__(self, bench, index):
         self.bench, self.index, self.lost = bench, index, set()
         self.partition = self.followers = self
-
-    def drop(self, node_id):
-        self.bench.note(f"t-{self.index} goes on without {node_id}")
-        self.lost.discard(node_id)
 
 
 class Leader:

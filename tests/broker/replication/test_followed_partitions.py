@@ -1,4 +1,4 @@
-"""A follower opens a partition for its readers, keeps asking the leader for watermarks, and closes what is outdated."""
+"""A follower opens a partition for its readers only while its leader confirms that, and closes what is outdated."""
 
 import asyncio
 from types import SimpleNamespace
@@ -20,10 +20,6 @@ class Opened:
         self.replica = None
         self.close = bench.noting(f"close {topic}-{self.index}")
         self.raise_high_watermark = lambda *told: bench.note(f"raise {topic}-{self.index} to {told} in {self.replica}")
-
-    @property
-    def has_readers(self):
-        return self.was_read
 
     def use_replica(self, replica):
         self.replica = replica

@@ -213,17 +213,6 @@ async def test_a_claim_that_is_refused_for_good_closes_the_queue_and_ends_the_fe
         leader.acknowledge(0)
 
 
-async def test_a_load_is_tried_again_with_longer_pauses_until_the_last_member_leaves(leader):
-    leader.claim_errors = [MOVING] * 20
-    queue = leader.open()
-    leader.bench.at(15.5, queue.leave, "a")
-
-    lines = await leader.after(60)
-    tried_s = [float(line.split()[0]) for line in lines if line.endswith("claim")]
-    assert tried_s == [0, 1.05, 2.15, 3.35, 4.75, 6.55, 9.15, 12.15, 15.15]
-    assert (lines[-1], leader.parts.counts.failures) == ("16.15 closed with NotLeaderOrFollower", 9)
-
-
 async def test_a_queue_that_everyone_has_left_during_its_load_closes_at_once(leader):
     leader.open().leave("a")
     assert await leader.after(10) == ["0 claim", "1 closed with NotLeaderOrFollower"]
@@ -338,8 +327,10 @@ async def test_a_closed_queue_stores_what_was_acknowledged_but_no_later_expiry(l
 async def test_a_leader_in_doubt_neither_delivers_nor_takes_acknowledgements(leader, doubt):
     await leader.loaded()
     leader.take("a", 1)
-    leader.partition.may_have_moved = doubt == "move"
-    if doubt == "lease":
+    if doubt == "move":
+        leader.partition.stop()
+        leader.partition.begin_move()
+    else:
         leader.partition.resources.lease.valid_until_s = 0
 
     for request in (lambda: leader.take("a"), lambda: leader.acknowledge(0)):
@@ -416,34 +407,6 @@ async def test_a_write_is_given_up_when_it_is_fenced_or_nobody_needs_the_queue(l
     assert type(queue.error) is NotLeaderOrFollower
 
 
-async def test_dead_letters_are_written_after_their_state_and_keep_the_queue_open(leader):
-    leader.configure(errors_deadletterqueue_topic_name="dlq.t")
-    queue = await leader.loaded()
-    leader.take("a", 3)
-    leader.letter_errors = [MOVING, MOVING, None, MOVING]
-
-    leader.acknowledge(0, Verdict.REJECT, count=2)
-    leader.bench.at(7.5, queue.leave, "a")
-
-    warning = "WARNING can't write its dead letters, so their records stay in the queue: moving"
-    assert await leader.after(20) == [
-        "0 store 0 0-1:3x1",
-        "1 confirm 0",
-        "1 letter 0 of 2",
-        f"2 {warning}",
-        "2.05 letter 0 of 2",
-        f"3.05 {warning}",
-        "3.15 letter 0 of 2",
-        "4.15 store 1 1-1:3x1",
-        "5.15 letter 1 of 1",
-        f"6.15 {warning}",
-        "6.2 letter 1 of 1",
-        "7.2 store 2",
-        "8.2 store 2 2-2:0x1",
-        "9.2 closed with NotLeaderOrFollower",
-    ]
-
-
 async def test_a_later_rejection_gets_its_letter_although_its_member_has_left(leader):
     leader.configure(errors_deadletterqueue_topic_name="dlq.t")
     queue = await leader.loaded(0, [(0, 0, State.EXHAUSTED, 1)])
@@ -464,7 +427,9 @@ async def test_a_queue_without_members_or_without_its_state_leaves_its_letters_t
     leader.letter_errors = [MOVING]
 
     leader.acknowledge(0, Verdict.REJECT)
-    leader.partition.may_have_moved = why == "moving"
+    if why == "moving":
+        leader.partition.stop()
+        leader.partition.begin_move()
     if why != "fenced":
         queue.leave("a")
 

@@ -22,7 +22,7 @@ from walrusmq.broker.groups.share.share_state import (
     Update,
     pack_runs,
 )
-from walrusmq.broker.groups.share_store import MAX_CHANGES, Ends, ShareStore
+from walrusmq.broker.groups.share_store import Ends, ShareStore
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
@@ -56,7 +56,7 @@ class Nodes:
         if coordinator:
             bench.create(OFFSETS_TOPIC, coordinator)
 
-        self.states, self.batches, self.refusals = {}, [], []
+        self.states, self.refusals = {}, []
         self.silent, self.answer_s = set(), 0
         self.has_applied = bench.noting("wait for", 0)
         self.shares = self.queues = self
@@ -75,7 +75,6 @@ class Nodes:
         return await getattr(self.stores[node_id], HANDLERS[type(request).__name__])(request)
 
     def change(self, group_id, changes):
-        self.batches.append((group_id, len(changes)))
         for partition, change, changed in changes:
             key = ShareKey(group_id, *partition)
             try:
@@ -114,17 +113,6 @@ async def test_a_claim_reads_the_last_write_and_fences_the_earlier_leaders(bench
     with pytest.raises(FencedLeaderEpoch, match="the leader of epoch 3"):
         await nodes.store.claim(KEY, 2)
     assert list(nodes.states) == [KEY]
-
-    claim = ["0 ask 2", f"0 wait for {bench.image.applied_index}"]
-    assert bench.diary() == [*claim, "0 ask 2", *claim, "0 ask 2", *claim] * (coordinator == 2)
-
-
-@pytest.mark.parametrize("coordinator", [1, 2])
-async def test_changes_share_batches_by_group(bench, coordinator):
-    nodes = Nodes(bench, coordinator)
-    keys = [KEY] * (MAX_CHANGES + 1) + [KEY._replace(group_id="other")]
-    await asyncio.gather(*(nodes.write(1, 1, key) for key in keys))
-    assert sorted(nodes.batches) == [("g", 1), ("g", MAX_CHANGES), ("other", 1)]
 
 
 @pytest.mark.parametrize(

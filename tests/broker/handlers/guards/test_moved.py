@@ -291,7 +291,7 @@ async def test_a_former_coordinator_still_forwards_after_a_restart(tmp_path: Pat
 @pytest.fixture
 def no_forwarding(monkeypatch):
     """As with Kafka, or with a node whose lease has ended."""
-    monkeypatch.setattr(moved._Question, "_may_forward", lambda _: False)
+    monkeypatch.setattr(admin_forwarder._Question, "_may_forward", lambda _: False)
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
