@@ -87,13 +87,13 @@ async def test_mistakes_in_the_settings_are_found(tmp_path):
     shared = {**SECRET, **LONG_LEASES, "feature_level_max": 10}
     guarded = {"authorizer": "standard", "super_users": "User:ANONYMOUS"}
     async with (
-        running_node(tmp_path / "1", broker_rack="a", **guarded, **shared) as one,
-        running_node(tmp_path / "2", **joining(one), **shared),
+        running_node(tmp_path / "1", broker_rack="a", **shared) as one,
+        running_node(tmp_path / "2", **joining(one), **guarded, **shared),
     ):
         await shown_by_both(one, "node 1 must not fail")
         await shown_by_both(one, "these have none: 2", "broker.rack")
         await shown_by_both(one, "held back at 10", "feature.level.max")
-        await shown_by_both(one, "let every user do everything: 2", verdict=Verdict.BAD)
+        await shown_by_both(one, "let every user do everything: 1", verdict=Verdict.BAD)
 
 
 class SettableClock(SystemClock):

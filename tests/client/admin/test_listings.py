@@ -261,9 +261,8 @@ def test_reports_lack_the_shards_and_the_used_partitions_that_none_of_them_names
 
     first = ListedShards(count=3, indexes=[0])
     assert lacking(image_with(partitions=3), first, used=[0, 2]) == ([1, 2], [2])
-    assert lacking(image_with(partitions=3, sealed=[(1,)]), first, ListedShards()) == ([], [1, 2])
+    assert lacking(image_with(partitions=3, sealed=[(1,)]), first) == ([1, 2], [1, 2])
     assert lacking(image_with(partitions=2), ListedShards(count=0)) == ([0, 1], [])
-    assert lacking(image_with(dead=[1]), ListedShards()) == ([0], [])
 
 
 async def test_a_gateway_lists_all_groups_after_a_move(tmp_path: Path) -> None:

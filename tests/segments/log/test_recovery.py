@@ -114,7 +114,9 @@ class Crashed:
 def damage(path: Path, least: int, data: st.DataObject) -> None:
     """Truncate, corrupt or extend a file, at or after byte `least`."""
     content = path.read_bytes()
-    at = data.draw(st.integers(min(least, len(content)), len(content)), label="damaged from")
+    first = min(least, len(content))
+    # a share, because the sizes of some files depend on the timing of threads, and a draw must not
+    at = first + round(data.draw(st.floats(0, 1), label="damaged from") * (len(content) - first))
     how = data.draw(st.sampled_from(["cut", "scramble", "zeros", "longer", "removed"]), label="how")
     match how:
         case "cut":
@@ -139,7 +141,7 @@ def test_damage_beyond_the_durable_data_loses_nothing(
 ) -> None:
     async def check() -> None:
         crashed = Crashed(tmp_path_factory.mktemp("crashed"), durable, behind)
-        await crashed.crash()
+        await crashed.crash(is_start_in_journal=False)
         open_log = f"{crashed.image.open.id:010}.log"
         sealed_log = f"{crashed.image.sealed[0].id:010}.log"
         for path in crashed.files():
