@@ -70,9 +70,6 @@ class Replica:
         await asyncio.sleep(0.125)
         return self.theirs[position : min(end, position + self.part_bytes)]
 
-    async def written_ms(self, source, name):
-        return -1
-
     def retry(self):
         self.failure = None
 
