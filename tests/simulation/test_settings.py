@@ -11,8 +11,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(0)]
 VALUES = "broker.metadata.cluster_values"
 MISTAKES = {
     "each node applies its own": Edit("broker.settings.node_settings:Settings.change", "of_cluster is None", "True"),
-    "a forgotten value is dropped": Edit(f"{VALUES}:_never_less", " and keeps_all_of(None, value)", ""),
-    "silence counts as consent": Edit(f"{VALUES}:_agreed_meaning", "len(values) == member_count and ", ""),
+    "a forgotten value is dropped": Edit(f"{VALUES}:never_less", " and keeps_all_of(None, value)", ""),
+    "silence counts as consent": Edit(f"{VALUES}:agreed_meaning", "len(values) == member_count and ", ""),
 }
 FIRST_MISTAKE, *OTHER_MISTAKES = MISTAKES
 
