@@ -106,7 +106,7 @@ class Startup:
         else:
             self._parts.me.adopt(identity)
             if self._outvoted.read() is None:  # otherwise the stored metadata doesn't count
-                await self._gate.before_opening(self._files, self._metadata)
+                await self._gate.before_opening(self._parts.disk.files, self._metadata)
             prepare_folder(self.folder, self._urgent_files, self._parts.me)
             await rejoin_if_lost(self._parts.me, self.folder, self._files, settings, self._cluster.wait_for_call)
             await self._cluster.listen()
