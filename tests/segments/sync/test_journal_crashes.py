@@ -43,6 +43,8 @@ SYNCS = [
     ("JournaledLog.replay", "topics"),
 ]
 """Who syncs what."""
+START_SYNC = "Journal._sync_start", "partition"
+"""It keeps producer states, which this story lacks: see ``test_segment_start.py``."""
 
 
 @pytest.fixture(autouse=True)
@@ -76,7 +78,7 @@ class Disk(CrashDisk):
 
     def _is_made(self, what):
         caller = sys._getframe(2)
-        caller = caller.f_back if caller.f_code.co_qualname == "OpenLog.sync" else caller
+        caller = caller.f_back if caller.f_code.co_qualname in ("OpenLog.sync", "PartitionFolder.sync_log") else caller
         sync = caller.f_code.co_qualname, what
         if Path(caller.f_code.co_filename).stem in ("journal", "journal_files", "sync_rounds", "commit"):
             self.syncs.add(sync)
@@ -167,7 +169,7 @@ async def cut_at_every_step(folder, luck, left_out=None):
     "luck", [LUCKS[0], *(pytest.param(each, marks=pytest.mark.soak) for each in LUCKS[1:]), *seeds(0, 20)]
 )
 async def test_a_power_loss_at_any_step_loses_and_overwrites_nothing(tmp_path, luck):
-    assert await cut_at_every_step(tmp_path, luck) == set(SYNCS)
+    assert await cut_at_every_step(tmp_path, luck) == {*SYNCS, START_SYNC}
 
 
 @pytest.mark.soak
