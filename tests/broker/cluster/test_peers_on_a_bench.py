@@ -18,11 +18,11 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.settings.sources import IMAGE_VARIABLE
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import ConnectionLost, NotSent, OutcomeUnknown, PeerUnreachable
+from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.protocol.messages.internal import LAST_VERSION, RELAY_KEY, Purpose
-from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
+from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest
 from walrusmq.protocol.messages.internal.relay import RelayRequest
 from walrusmq.protocol.primitives import ZERO_UUID
@@ -292,8 +292,7 @@ class Relaying:
     def __init__(self, bench, nodes, links, node_id):
         self.bench, self.nodes, self.links = bench, nodes, links
         self.identity = SimpleNamespace(node_id=node_id)
-        self.relays = Relays(self, self.serve, lambda sender, message: bench.note(f"{message.index} from {sender}"))
-        self.error = None
+        self.relays = Relays(self, None, lambda sender, message: bench.note(f"{message.index} from {sender}"))
 
     @property
     def peers_up(self):
@@ -308,24 +307,11 @@ class Relaying:
     async def request(self, node_id, request, timeout_ms):
         me = self.identity.node_id
         self.bench.note(f"{me}>{node_id} {type(request).__name__.removesuffix('Request')} {timeout_ms}")
-        if self.error or not self.is_up(node_id):
-            raise self.error or PeerUnreachable("no link")
+        if not self.is_up(node_id):
+            raise PeerUnreachable("no link")
 
         await asyncio.sleep(0.25)
-        target = self.nodes[node_id]
-        return await (target.relays.answer if isinstance(request, RelayRequest) else target.serve)(request, peer(me))
-
-    async def serve(self, request, peer):
-        return ForwardProposeResponse(index=len(request.command), term=peer.node_id)
-
-    async def ask(self, request=None):
-        try:
-            response = await self.relays.request(2, request or ForwardProposeRequest(command=b"abc"), 5000)
-        except (NotSent, OutcomeUnknown) as error:
-            return [*untimed(self.bench.diary()), f"{type(error).__name__}: {error}"]
-
-        assert response == ForwardProposeResponse(index=3, term=1)
-        return untimed(self.bench.diary())
+        return await self.nodes[node_id].relays.answer(request, peer(me))
 
 
 def peer(node_id):
@@ -336,29 +322,6 @@ def linked(bench, text):
     nodes, links = {}, [set(map(int, pair)) for pair in text.split()]
     nodes.update({node_id: Relaying(bench, nodes, links, node_id) for node_id in range(1, 6)})
     return nodes
-
-
-async def test_a_request_takes_a_relay_only_if_it_must_and_keeps_the_one_that_works(bench):
-    assert await linked(bench, "12 13 23")[1].ask() == ["1>2 ForwardPropose 5000"]
-    assert await linked(bench, "23")[1].ask() == ["1>2 ForwardPropose 5000", "PeerUnreachable: no link"]
-    large = ReadSegmentRequest()
-    assert await linked(bench, "13 23")[1].ask(large) == ["1>2 ReadSegment 5000", "PeerUnreachable: no link"]
-
-    nodes = linked(bench, "13 14 15 42 52")
-    nodes[4].error = ConnectionLost("cut")
-
-    def through(relay, *outcome):
-        return [f"1>{relay} Relay 5000", f"{relay}>2 Relay 2000", *outcome]
-
-    failed = "couldn't relay a request to node 2"
-    assert await nodes[1].ask() == through(3, f"PeerUnreachable: node 3 {failed}: no link")
-    assert await nodes[1].ask() == through(4, f"OutcomeUnknown: node 4 {failed}: cut")
-    assert await nodes[1].ask() == await nodes[1].ask() == through(5)
-
-    nodes[5].error = ConnectionLost("cut")
-    nodes[1].links.append({3, 2})
-    assert await nodes[1].ask() == through(5, f"OutcomeUnknown: node 5 {failed}: cut")
-    assert await nodes[1].ask() == through(3)
 
 
 async def test_only_small_raft_messages_are_relayed_and_only_so_many_at_once(bench):

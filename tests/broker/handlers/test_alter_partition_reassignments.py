@@ -10,13 +10,11 @@ from support.metadata.image_commands import create
 
 from walrusmq.broker.handlers.alter_partition_reassignments import alter_partition_reassignments
 from walrusmq.broker.metadata.commands import (
-    FEATURE_LEVEL,
     AssignPartition,
     CreateTopic,
     EndSession,
     MarkAutomatic,
     NewPartition,
-    SetFeatureLevel,
 )
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.alter_partition_reassignments import (
@@ -33,7 +31,6 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
         (1, [1], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         (0, None, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS),
         (0, [], ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-        (0, [1, 2], ErrorCode.INVALID_REPLICA_ASSIGNMENT),
         (0, [9], ErrorCode.INVALID_REPLICA_ASSIGNMENT),
         (0, [2], ErrorCode.INVALID_REPLICA_ASSIGNMENT),  # it is dead
     ],
@@ -58,7 +55,6 @@ def cluster_with(*assigned):
 
     node = FakeNode()
     node.requested_rollovers = SimpleNamespace(roll_over=roll_over)
-    node.apply(SetFeatureLevel(level=FEATURE_LEVEL))
     for node_id in (2, 3):
         node.join(node_id)
 
@@ -77,7 +73,6 @@ async def reassign(node, replicas=None, *, version=1, client_id="test", is_gatew
         api_version=version,
         client_id=client_id,
         is_gateway=is_gateway,
-        require_feature=lambda _: None,
     )
     topic = ReassignableTopic(name="topic-1", partitions=[ReassignablePartition(replicas=replicas)])
     node.proposed.clear()

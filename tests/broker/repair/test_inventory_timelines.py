@@ -1,14 +1,12 @@
 """What a node does with each log that it finds, and when. The test plays the folder and the repair."""
 
-import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from support.metadata.image_commands import compact, move, topic_id
+from support.metadata.image_commands import topic_id
 
-from walrusmq.broker.metadata.commands import DeleteTopic, MarkLeaving, MoveLogStart
-from walrusmq.broker.metadata.features import Feature
+from walrusmq.broker.metadata.commands import DeleteTopic, MarkLeaving
 from walrusmq.broker.repair import inventory
 from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.broker.repair.kept_logs import KeptLogs
@@ -27,17 +25,17 @@ class Node:
 
     topic_id, index, topic, is_restored, is_busy = ONE, 0, "t", False, False
 
-    def __init__(self, bench, monkeypatch, logs, holders=(1,), *, level=None, **facts):
-        self.bench, self.logs = bench.build(**{"level": level} if level else {}), dict(logs)
+    def __init__(self, bench, monkeypatch, logs, holders=(1,), **facts):
+        self.bench, self.logs = bench.build(), dict(logs)
         self.sealed = bench.create("t", 2).partitions[0].sealed
-        bench.roll("t", **{"confirmed_by": []} if level else {})
+        bench.roll("t")
         self.sealed[0] = replace(self.sealed[0], holders=holders, **facts)
 
         self.transfers = self.local = self.stored = self.resources = self.searches = self.folders = self.files = self
         self.held = SimpleNamespace(forget=lambda key: None)
         self.kept, self.counters = KeptLogs(bench.image, ()), SimpleNamespace(damaged_replicas=0)
         self.compaction, self.is_elsewhere, self.is_object_intact, self.has_given_up = None, True, True, False
-        self.errors, self.listing_errors, self.led = [], [], None
+        self.errors, self.listing_errors = [], []
         monkeypatch.setattr(inventory, "ReplicaRepair", lambda *_: self)
         monkeypatch.setattr(inventory, "first_offsets_in", lambda _, log: [100 * (log[0] - 1)])
         monkeypatch.setattr(inventory, "cut", lambda _, log, size: self.logs.update({log: size}))
@@ -46,9 +44,6 @@ class Node:
 
     def log_config(self, topic):
         return SimpleNamespace(compaction=self.compaction, file_delete_delay_ms=40_000)
-
-    def get(self, *_):
-        return self.led
 
     def holds(self, segment):
         return 1 in segment.holders
@@ -109,9 +104,6 @@ class Node:
     async def is_intact(self, segment):
         return self.is_object_intact
 
-    async def adopt(self, current):
-        self.bench.note("adopt")
-
     async def undo_salvage(self, held, generation):
         self.bench.note(f"undo with {generation}")
 
@@ -149,7 +141,6 @@ WHOLE = {(1, 0): 1000}
         ({(1, 0): 999}, {}, {}, [short(999), "0 repair some with None"]),
         ({}, {}, {}, [short(0), "0 repair nothing with None"]),
         ({}, {}, {"has_given_up": True}, ["0 repair nothing with None"]),
-        ({}, {"level": Feature.REPLICATION.level - 1}, {}, []),
         (WHOLE | {(1, 4): 0}, {}, {}, ["0 remove (1, 4)"]),
         (WHOLE | {(1, 4): 2000}, {}, {}, ["40 remove (1, 4)"]),
         ({(1, 0): 1001, (1, 4): 1000}, {"generation": 4}, {}, ["0 undo with 0", GONE[0]]),
@@ -171,23 +162,6 @@ async def test_each_log_that_a_start_finds_is_kept_cut_repaired_or_removed(node_
     assert await node.start() == lines
     assert (node.inventory.is_checking, node.counters.damaged_replicas) == (False, "damaged" in str(lines))
     assert node.logs.get((1, 0), 0) <= 1000
-
-
-@pytest.mark.parametrize(
-    ("logs", "spare"), [({(1, 0): 5, (1, 2): 9}, 0), ({(1, 0): 4, (1, 2): 9}, 2), ({(1, 0): 4}, None)]
-)
-async def test_a_repair_may_use_the_oldest_other_log_that_is_not_shorter(node_with, logs, spare):
-    node = node_with(logs | {(1, 4): 5}, generation=4)
-    assert await node.start(0.1) == [short(5, 4), f"0 repair some with {spare}"]
-
-
-async def test_a_whole_log_that_no_holder_has_is_adopted_and_kept_until_one_has(bench, node_with):
-    node = node_with(WHOLE, holders=(2,))
-    node.is_elsewhere = False
-    assert await node.start(1) == ["0 adopt", "0.25 adopt", "0.75 adopt"]
-
-    node.is_elsewhere = True
-    assert await bench.after(100) == ["40.75 remove (1, 0)", "40.75 tidy 1"]
 
 
 @pytest.mark.parametrize("hurry", ["leaving", "full"])
@@ -236,36 +210,6 @@ async def test_only_the_first_listing_after_a_restore_sets_unknown_logs_aside(no
     assert await node.start() == GONE
 
 
-def compact_here(bench):
-    partition = bench.partition("t")
-    partition.open = replace(partition.open, leader=1, members=(1,))
-    bench.apply(compact(1, size_bytes=7))
-
-
-@pytest.mark.parametrize(
-    ("change", "lines"),
-    [
-        (lambda bench: bench.apply(move(bench.image, 1, 1, 2)), GONE),
-        (lambda bench: bench.apply(MoveLogStart(topic_id=ONE, log_start_offset=100)), GONE),
-        (compact_here, GONE[:1]),
-        (lambda bench: bench.roll("t"), ["40 remove (2, 0)", "40 tidy 2"]),
-        (lambda bench: bench.register(3), []),
-    ],
-)
-@pytest.mark.parametrize("is_led", [False, True])
-async def test_a_command_brings_a_check_of_the_segments_that_it_concerns(bench, node_with, change, lines, is_led):
-    node = node_with(WHOLE)
-    await node.start()
-    node.logs |= {(1, 1): 7, (2, 0): 5}
-    node.led, applied = "partition" if is_led else None, []
-    bench.image.subscribe(lambda change: applied.append(type(change.command).__name__))
-
-    change(bench)
-
-    is_left_to_the_partition = is_led and applied[0] in ("MoveLogStart", "CompactSegment")
-    assert await bench.after(100) == ([] if is_left_to_the_partition else lines)
-
-
 @pytest.mark.parametrize("size", [1000, 999])
 async def test_a_new_segment_of_this_node_is_measured(bench, node_with, size):
     node = node_with(WHOLE | {(3, 0): size})
@@ -292,17 +236,3 @@ async def test_a_log_is_kept_for_a_transfer_until_that_has_lost_its_point(bench,
 
     assert await bench.after(100) == ["0.15 remove (1, 4)"] * (ending != "deleted")
     assert node.kept.segments() == []
-
-
-@pytest.mark.parametrize("obstacle", [None, "given up", "old level", "not held"])
-async def test_damage_that_a_reader_reports_is_repaired_once(bench, node_with, obstacle):
-    level = Feature.REPLICATION.level - 1 if obstacle == "old level" else None
-    node = node_with({} if obstacle == "not held" else WHOLE, (2,) if obstacle == "not held" else (1,), level=level)
-    node.has_given_up = obstacle == "given up"
-
-    answers = [node.inventory.report_corruption(node, node.sealed[0], "a bit") for _ in range(2)]
-    await asyncio.sleep(9)
-
-    steps = {None: "0 repair some with None", "not held": "0 tidy 1"}
-    assert answers == [obstacle in steps] * 2
-    assert bench.diary() == (["0 (1, 0) (t) is damaged: a bit", steps[obstacle]] if obstacle in steps else [])

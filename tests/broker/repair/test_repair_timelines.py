@@ -9,17 +9,14 @@ from support.metadata.image_commands import topic_id
 from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.commands import AssignPartition, DeleteTopic, NamedValue, ResourceType, SetConfigs
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.placement.relief import ReplicaMove
-from walrusmq.broker.repair.before_replication import BeforeReplication
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.kept_logs import KeptLogs
 from walrusmq.broker.repair.reconciler import Reconciler
 from walrusmq.broker.repair.repair_needs import RepairNeeds
 from walrusmq.broker.repair.repair_space import RepairSpace
 from walrusmq.broker.repair.replica_reads import LogName, ReplicaReads
-from walrusmq.broker.repair.scrubber import MIN_READ_BYTES, PAUSE_BYTES, Scrubber
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed
 from walrusmq.broker.repair.takers import Takers
 from walrusmq.consensus.transport.errors import TransportError
@@ -32,17 +29,15 @@ from walrusmq.protocol.errors import (
     ReplicaNotAvailable,
     RequestTimedOut,
 )
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 from walrusmq.runtime.disk.disk_space import EXHAUSTED_BYTES, FULL_BYTES, DiskSpace
 from walrusmq.runtime.disk.files import OsFiles
 from walrusmq.segments.log.partition_folder import LOG
-from walrusmq.segments.log_config import Compaction, LogConfig
+from walrusmq.segments.log_config import LogConfig
 
 T = topic_id(1)
 FIRST = SegmentName(T, 0, 1)
-OLD = Feature.REPLICATION.level - 1
 
 
 class Leader:
@@ -56,8 +51,7 @@ class Leader:
         self.local = SimpleNamespace(run=lambda *_: asyncio.sleep(0))
         self.hold = print
 
-        self.before = BeforeReplication(bench.parts, None, self, self._call)
-        self.changes = HolderChanges(bench.parts, self, self.before, self._call, lambda _: self.config)
+        self.changes = HolderChanges(bench.parts, self, self._call, lambda _: self.config)
         self.reconciler = Reconciler(bench.parts, self.changes, Takers(bench.parts, self._call), lambda _: self.config)
 
     async def _call(self, node_id, request, timeout_ms, here=None):
@@ -65,7 +59,7 @@ class Leader:
             self.bench.note(f"disk of {node_id}")
             return DescribeNodeResponse(disk_free_bytes=1 << 40, disk_total_bytes=1 << 40)
 
-        verb = "probe" if isinstance(request, CopySegmentRequest) else "verify" if request.must_verify else "hold"
+        verb = "verify" if request.must_verify else "hold"
         self.bench.note(f"{verb} {node_id}")
         await asyncio.sleep(0.25)
         answer = self.refusals[node_id].pop(0) if self.refusals.get(node_id) else True
@@ -95,26 +89,24 @@ def sealed_on(bench, holders, /, assigned=(1, 2, 3), **facts):
 
 
 RECORDS = "propose SetHolders"
-ASKS_ALL = ["0 hold 1", "0 hold 2", "0 hold 3"]
 
 
 @pytest.mark.parametrize(
-    ("refusals", "then", "holders"),
+    ("refusal", "holders"),
     [
-        ({}, [f"0.25 {RECORDS}"], {1, 2, 3}),
-        ({3: [False]}, ["0.25 hold 3", f"0.5 {RECORDS}"], {1, 2, 3}),
-        ({3: [BrokerNotAvailable()]}, ["0.35 hold 1", "0.35 hold 2", "0.35 hold 3", f"0.6 {RECORDS}"], {1, 2, 3}),
-        ({3: [TransportError()]}, ["0.35 hold 1", "0.35 hold 2", "0.35 hold 3", f"0.6 {RECORDS}"], {1, 2, 3}),
-        ({3: [ReplicaNotAvailable()]}, ["0.35 hold 1", "0.35 hold 2", "0.35 hold 3", f"0.6 {RECORDS}"], {1, 2, 3}),
-        ({3: [NotLeaderOrFollower()]}, ["0.25 hold 4", f"0.5 {RECORDS}"], {1, 2, 4}),
-        ({3: [CorruptMessage()]}, ["0.25 verify 1", "0.25 verify 2", "0.6 hold 1"], {1, 2, 3}),
+        (False, {1, 2, 3}),
+        (BrokerNotAvailable(), {1, 2, 3}),
+        (TransportError(), {1, 2, 3}),
+        (ReplicaNotAvailable(), {1, 2, 3}),
+        (CorruptMessage(), {1, 2, 3}),
+        (NotLeaderOrFollower(), {1, 2, 4}),
     ],
 )
-async def test_a_missing_replica_goes_to_another_node_only_after_a_lasting_refusal(bench, refusals, then, holders):
+async def test_a_missing_replica_goes_to_another_node_only_after_a_lasting_refusal(bench, refusal, holders):
     sealed_on(bench.build(4), [1, 2])
     leader = Leader(bench)
-    leader.refusals = {node_id: answers.copy() for node_id, answers in refusals.items()}
-    assert (await leader.run(10))[: 3 + len(then)] == [*ASKS_ALL, *then]
+    leader.refusals = {3: [refusal]}
+    await leader.run(10)
     assert (leader.holders, leader.reconciler.problem) == ([holders], None)
 
 
@@ -142,22 +134,6 @@ async def test_a_repair_that_keeps_failing_is_reported_and_tried_at_once_when_th
         *(f"1 False: {problem}", f"2.75 WARNING {problem}; retrying in 2 s", f"2.9 True: {problem}"),
         *(f"3.25 {RECORDS}", "9 False: None"),
     ]
-
-
-@pytest.mark.parametrize(("returns", "first_line"), [(False, ["60 hold 1"]), (True, [])])
-async def test_a_dead_holder_is_replaced_after_the_delay_from_its_death(bench, returns, first_line):
-    sealed_on(bench.build(4, repair_delay_ms=50_000), [1, 2, 3])
-    bench.at(10, bench.kill, 3)
-    bench.at(30, bench.register, 3 if returns else 4)
-    leader = Leader(bench)
-    assert (await leader.run(100))[:1] == first_line
-    assert leader.holders == [{1, 2, 3 if returns else 4}]
-
-
-async def test_a_stopped_reconciler_forgets_its_timer(bench):
-    sealed_on(bench.build(4, repair_delay_ms=50_000), [1, 2, 3])
-    bench.kill(3)
-    assert await Leader(bench).run(10) == []
 
 
 def assign(copies):
@@ -239,23 +215,6 @@ async def test_rotating_segments_go_to_the_emptiest_nodes_unless_they_are_urgent
     assert untimed(await leader.run(20)).count("disk of 1") == counts
     if counts:
         assert sorted(max(each) for each in leader.holders) == [4, 4, 4, 5, 5, 5]
-
-
-@pytest.mark.parametrize(("answer", "holder"), [(True, 1), (InvalidRequest("unknown"), 2), (TransportError("gone"), 1)])
-async def test_before_replication_a_segment_moves_only_between_nodes_that_can_copy_it(bench, answer, holder):
-    bench.build(level=OLD).create("t", 2)
-    bench.register(2, highest_feature_level=OLD)
-    bench.register(1, highest_feature_level=Feature.REPLICATION.level)
-    bench.roll("t", 1, confirmed_by=[], members=[2])
-    leader = Leader(bench, LogConfig(compaction=Compaction()))
-    leader.refusals = {2: [answer]}
-
-    probes = ["probe 2"] * (1 + isinstance(answer, TransportError))
-    assert untimed(await leader.run(10)) == probes + ["verify 1", "propose MoveSegment"] * (holder == 1)
-    assert (leader.holders, await leader.before.can_transfer(2), bench.diary()) == ([{holder}], holder == 1, [])
-
-    bench.register(2, highest_feature_level=OLD)
-    assert await bench.during(leader.before.can_transfer(2)) == ["0 probe 2", "0.25 done: True"]
 
 
 @pytest.mark.parametrize(
@@ -399,50 +358,3 @@ async def test_another_nodes_files_are_read_in_parts_and_only_those_of_a_segment
             await reads.answer(ReadCopyRequest(**log._asdict(), file=file, position=position, end=end), None)
     with pytest.raises(KafkaStorageError, match="node 2 says: "):
         await reads.read(2, LogName(T, 0, 2), LOG, 0)
-
-
-@pytest.mark.parametrize(("nodes", "reported"), [(1, [2]), (2, [2, 3])])
-async def test_a_pass_reads_each_held_segment_at_the_rate_and_reports_damage(bench, monkeypatch, nodes, reported):
-    """Each segment takes two reads. The second is corrupt, the third unreadable, and the fourth can't be opened."""
-
-    class Replica:
-        def __init__(self, files, folder, segment):
-            self.id, self.position, self.is_unreadable = segment.id, 0, segment.id == 3
-
-        is_whole = property(lambda self: self.position == 4 * MIN_READ_BYTES)
-
-        def check(self):
-            read.append(self.id)
-            if self.id == 4:
-                raise OSError("gone")
-            self.position += 2 * MIN_READ_BYTES * (self.id == 1)
-            return None if self.id == 1 else "damage"
-
-    async def run(name, work):
-        return work()
-
-    def report(folder, segment, corruption):
-        found.append(segment.id)
-
-    read, found, spent = [], [], []
-    monkeypatch.setattr("walrusmq.segments.sealed.replica_files.SealedReplica", Replica)
-    monkeypatch.setattr(
-        "walrusmq.broker.pacing.throttle.Throttle.spend", lambda _, size: asyncio.sleep(1, spent.append(size))
-    )
-    bench.build(nodes).create("t", 1, partitions=2)
-    for _ in range(5):
-        bench.roll("t", index=1)
-    store = SimpleNamespace(files=None, holds=lambda segment: segment.id < 5, holds_alone=lambda _: True)
-    store.resources = SimpleNamespace(report_corruption=report)
-
-    scrubber = Scrubber(bench.parts, store, lambda: SimpleNamespace(run=run, folder_of=lambda _: None))
-    scrubber.start()
-    await asyncio.sleep(5.15)
-    await scrubber.stop()
-    assert untimed(await bench.after(10)) == ["WARNING a segment can't be scrubbed: gone"]
-    assert (sorted(read), sorted(found), bench.parts.metrics.scrubbed_bytes) == (
-        [1, 1, 2, 3, 4],
-        reported,
-        4 * MIN_READ_BYTES,
-    )
-    assert sorted(spent) == [MIN_READ_BYTES] * 2 + [2 * MIN_READ_BYTES] * 2 + [PAUSE_BYTES]

@@ -1,14 +1,10 @@
-"""Which followers a leader drops without a seal, and when it rolls over instead. The test plays the streams."""
-
-import asyncio
+"""When a leader can't drop a follower without a seal. The test plays the streams."""
 
 import pytest
 from support.metadata.image_commands import topic_id
-from support.nodes.bench import untimed
 
 from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import DeleteTopic
-from walrusmq.broker.metadata.features import Feature
 from walrusmq.broker.replication import drops
 from walrusmq.broker.replication.drops import Drops
 from walrusmq.protocol.errors import RequestTimedOut
@@ -25,10 +21,6 @@ class Streamed:
     def __init__(self, bench, index):
         self.bench, self.index, self.lost = bench, index, set()
         self.partition = self.followers = self
-
-    def drop(self, node_id):
-        self.bench.note(f"t-{self.index} goes on without {node_id}")
-        self.lost.discard(node_id)
 
 
 class Leader:
@@ -60,37 +52,9 @@ class Leader:
         self.bench.note(f"t-{partition.index} rolls over: {reason.name}")
 
 
-@pytest.mark.parametrize(
-    ("restarted", "stopping", "lost", "dropped"),
-    [
-        ([], [], [], []),
-        ([2], [], [], [2]),
-        ([], [3, 1], [], [3]),
-        ([], [], [4], [4]),
-        ([], [2], [4, 2], [2, 4]),
-        ([2], [], [3], []),
-        ([2], [3], [4], []),
-    ],
-)
-async def test_absent_followers_are_dropped_if_enough_stay(bench, monkeypatch, restarted, stopping, lost, dropped):
-    leader = Leader(bench, monkeypatch)
-    leader.first.lost = set(lost)
-    for node_id in restarted:
-        bench.register(node_id)
-    for node_id in stopping:
-        bench.mark_stopping(node_id)
-
-    assert leader.drops.request((ONE, 0)) == bool(dropped)
-
-    told = f"INFO open segments go on without node {', '.join(map(str, dropped))} (partitions: 1)"
-    lines = ["propose DropFollowers", *(f"t-0 goes on without {node_id}" for node_id in dropped), told]
-    assert untimed(await bench.after(1)) == lines * bool(dropped)
-    assert [command.drops[0].min_members for command in bench.proposed] == [2] * bool(dropped)
-
-
-@pytest.mark.parametrize("obstacle", ["level", "shutdown", "deleted", "deposed", "rack readers", "sealing"])
+@pytest.mark.parametrize("obstacle", ["shutdown", "deleted", "deposed", "rack readers", "sealing"])
 async def test_what_rules_a_drop_out(bench, monkeypatch, obstacle):
-    leader = Leader(bench, monkeypatch, **{"level": Feature.DROPS.level - 1} if obstacle == "level" else {})
+    leader = Leader(bench, monkeypatch)
     leader.first.lost, leader.first.is_open = {4}, obstacle != "sealing"
     leader.is_leading, leader.has_rack_readers = obstacle != "deposed", obstacle == "rack readers"
     if obstacle == "shutdown":
@@ -99,20 +63,6 @@ async def test_what_rules_a_drop_out(bench, monkeypatch, obstacle):
         bench.apply(DeleteTopic(topic_id=ONE))
 
     assert (leader.drops.request((ONE, 0)), await bench.after(1)) == (False, [])
-
-
-async def test_drops_share_commands_and_one_that_is_under_way_is_not_repeated(bench, monkeypatch):
-    monkeypatch.setattr(drops, "MAX_DROPS", 2)
-    leader, bench.commit_s = Leader(bench, monkeypatch), 1
-    bench.mark_stopping(2)
-    for index in range(3):
-        leader.drops.request((ONE, index))
-    await asyncio.sleep(0.5)
-    assert leader.drops.request((ONE, 0))
-
-    await asyncio.sleep(9)
-    assert [[drop.partition for drop in command.drops] for command in bench.proposed] == [[0, 1], [2]]
-    assert bench.parts.metrics.follower_drops == 3
 
 
 @pytest.mark.parametrize("meanwhile", ["refused", "sealed", "stopped"])

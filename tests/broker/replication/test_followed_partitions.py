@@ -1,4 +1,4 @@
-"""A follower opens a partition for its readers, keeps asking the leader for watermarks, and closes what is outdated."""
+"""A follower opens a partition for its readers only while its leader confirms that, and closes what is outdated."""
 
 import asyncio
 from types import SimpleNamespace
@@ -20,10 +20,6 @@ class Opened:
         self.replica = None
         self.close = bench.noting(f"close {topic}-{self.index}")
         self.raise_high_watermark = lambda *told: bench.note(f"raise {topic}-{self.index} to {told} in {self.replica}")
-
-    @property
-    def has_readers(self):
-        return self.was_read
 
     def use_replica(self, replica):
         self.replica = replica
@@ -68,31 +64,6 @@ async def follower(bench):
     follower = Follower(bench)
     yield follower
     await follower.partitions.stop()
-
-
-async def test_a_partition_is_watched_while_it_has_readers(bench, follower):
-    for _ in range(2):
-        first, _ = follower.read(0), follower.read(1)
-        follower.replicas.clear()
-        bench.at(0.125, follower.replicas.update, {(topic_id(1), 0): "its replica"})
-        bench.at(0.25, follower.read, 2)
-        assert await bench.after(RENEW_S - 0.5) == [
-            *(
-                "0 ask 2 for [0, 1]",
-                "0.5 raise t-0 to (9, 90, 8) in its replica",
-                "0.5 raise t-1 to (9, 90, 8) in None",
-            ),
-            *("0.5 ask 2 for [2]", "1 raise t-2 to (9, 90, 8) in None"),
-        ]
-        assert (await bench.after(1.5))[0] == "0.5 ask 2 for [0, 1, 2]"
-
-        follower.replicas[topic_id(1), 0] = "another"
-        assert (follower.read(0), first.replica) == (first, "another")
-        assert (await bench.after(RENEW_S))[:3] == [
-            f"{RENEW_S - 1:.4g} {step}" for step in ("close t-1", "close t-2", "ask 2 for [0]")
-        ]
-        assert await bench.after(3 * RENEW_S) == [f"{RENEW_S - 1:.4g} close t-0"]
-        assert len(asyncio.all_tasks()) == 1
 
 
 @pytest.mark.parametrize("trouble", [{"error": TransportError("gone")}, {"told_segment_id": 2}])

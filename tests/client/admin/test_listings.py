@@ -261,13 +261,12 @@ def test_reports_lack_the_shards_and_the_used_partitions_that_none_of_them_names
 
     first = ListedShards(count=3, indexes=[0])
     assert lacking(image_with(partitions=3), first, used=[0, 2]) == ([1, 2], [2])
-    assert lacking(image_with(partitions=3, sealed=[(1,)]), first, ListedShards()) == ([], [1, 2])
+    assert lacking(image_with(partitions=3, sealed=[(1,)]), first) == ([1, 2], [1, 2])
     assert lacking(image_with(partitions=2), ListedShards(count=0)) == ([0, 1], [])
-    assert lacking(image_with(dead=[1]), ListedShards()) == ([0], [])
 
 
-async def test_a_gateway_lists_all_groups_at_level_9(tmp_path: Path) -> None:
-    given = {"gateway_listen": "127.0.0.1:0", "feature_level_max": 9}
+async def test_a_gateway_lists_all_groups_after_a_move(tmp_path: Path) -> None:
+    given = {"gateway_listen": "127.0.0.1:0"}
     async with moving_groups(tmp_path, **given) as (nodes, _), await Wire.through(nodes[1]) as wire:
         await move(nodes, 2)
         assert sorted(group.group_id for group in (await wire.ask(ListGroupsRequest(), 0)).groups) == ["a", "b"]

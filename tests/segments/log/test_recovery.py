@@ -58,12 +58,14 @@ class Crashed:
         self.written: list[bytes] = []
         self._durable, self._behind = durable, behind
 
-    async def crash(self) -> None:
+    async def crash(self, *, is_start_in_journal: bool = True) -> None:
         store = a_store(self.folder, self.disk)
         partition = a_partition(store, self.image)
         for number in range(3):
             await self._append(partition, number)
         await roll(partition, self.image)
+        if not is_start_in_journal:
+            await store.background.run(store.resources.commit.journal.flush)
         for number in range(3, 3 + self._durable):
             await self._append(partition, number)
         self.durable_entries = partition.high_watermark
@@ -112,7 +114,9 @@ class Crashed:
 def damage(path: Path, least: int, data: st.DataObject) -> None:
     """Truncate, corrupt or extend a file, at or after byte `least`."""
     content = path.read_bytes()
-    at = data.draw(st.integers(min(least, len(content)), len(content)), label="damaged from")
+    first = min(least, len(content))
+    # a share, because the sizes of some files depend on the timing of threads, and a draw must not
+    at = first + round(data.draw(st.floats(0, 1), label="damaged from") * (len(content) - first))
     how = data.draw(st.sampled_from(["cut", "scramble", "zeros", "longer", "removed"]), label="how")
     match how:
         case "cut":
@@ -137,7 +141,7 @@ def test_damage_beyond_the_durable_data_loses_nothing(
 ) -> None:
     async def check() -> None:
         crashed = Crashed(tmp_path_factory.mktemp("crashed"), durable, behind)
-        await crashed.crash()
+        await crashed.crash(is_start_in_journal=False)
         open_log = f"{crashed.image.open.id:010}.log"
         sealed_log = f"{crashed.image.sealed[0].id:010}.log"
         for path in crashed.files():
@@ -420,9 +424,12 @@ def a_log_of(store: SegmentStore) -> str:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("is_full", [False, True], ids=["room for the mark", "no room for the mark"])
-async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(tmp_path, seed, is_full):
+@pytest.mark.parametrize("is_replayed", [False, True], ids=["in the scan", "in the journal's replay"])
+async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(
+    tmp_path, seed, is_full, is_replayed
+):
     crashed = Crashed(tmp_path, durable=1, behind=2)
-    await crashed.crash()
+    await crashed.crash(is_start_in_journal=is_replayed)
     disk = crashed.disk
     disk.chance.seed(seed)
     disk.fail("fdatasync", path="0000000002.log")
@@ -430,6 +437,7 @@ async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the
     store = a_store(tmp_path, disk)
     with pytest.raises(OSError, match="Input/output"):
         a_partition(store, crashed.image)
+    await store.background.drained()
     assert values(read_all(a_partition(store, crashed.image))) == crashed.written
     disk.power_off()
     await store.stop()
