@@ -78,7 +78,7 @@ class Reader:
         self.bench.note("keep in memory")
         self.cached[key].file = "memory"
 
-    def cut(self, files, file, index, place, offset, *_):
+    def cut(self, files, file, index, place, offset, **_):
         self.fail("cut")
         self.cached["abcdefgh"[offset // 100], offset % 100].used_s = 0
         return SimpleNamespace(position=0, size=1)
