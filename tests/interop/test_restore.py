@@ -55,7 +55,7 @@ def test_groups_go_on_where_they_were_and_skip_no_new_record(tmp_path, store):
         admin.create_topics([NewTopic("t", 1, config={"walrus.segment.entries": "100"})])["t"].result()
         produce_numbers(old.bootstrap, "t", range(100))
         eventually(lambda: old.metric("walrus_store_uploads_total") == 1)
-        produce_numbers(old.bootstrap, "t", range(100, 120))  # these stay in the open segment
+        produce_numbers(old.bootstrap, "t", range(100, 120))  # the snapshot asks for these, from the open segment
         consumers += [member(old, "classic"), member(old, "consumer")]
         assert [take(consumers[0], 40)[-1], take(consumers[1], 120)[-1]] == [39, 119]
         since_s = time.monotonic()
@@ -66,9 +66,9 @@ def test_groups_go_on_where_they_were_and_skip_no_new_record(tmp_path, store):
         new.start()
         produce_numbers(new.bootstrap, "t", range(200, 250))
         consumers += [member(new, "classic"), member(new, "consumer")]
-        assert take(consumers[2], 110) == [*range(40, 100), *range(200, 250)]
+        assert take(consumers[2], 130) == [*range(40, 120), *range(200, 250)]
         assert take(consumers[3], 50) == list(range(200, 250))
-        assert "segments 1, bytes" in new.log_text()
+        assert "segments 2, bytes" in new.log_text()
         assert "level=error" not in new.log_text()
     finally:
         while len(consumers) > 2:

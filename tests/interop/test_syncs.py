@@ -106,8 +106,8 @@ def test_appends_are_not_synced_with_fsync_never(start_broker: StartBroker) -> N
 def test_a_topics_flush_settings_decide_when_it_is_synced(
     start_broker: StartBroker, configs: dict[str, str], least: int, most: int
 ) -> None:
-    """They override the node's `fsync`, which is batch."""
-    broker = start_broker()
+    """They add syncs to those of the node's `fsync`."""
+    broker = start_broker({"fsync": "never"})
     topic = make_topic(broker, walrus_segment_entries="1000000", **configs)
     before = broker.metric("walrus_fsyncs_total")
     produce_on_all_connections(broker.bootstrap, topic)
@@ -117,7 +117,9 @@ def test_a_topics_flush_settings_decide_when_it_is_synced(
 
 
 @pytest.mark.parametrize(
-    ("settings", "configs"), [({"fsync": "interval", "fsync.interval.ms": 50}, {}), ({}, {"flush_ms": "50"})], ids=str
+    ("settings", "configs"),
+    [({"fsync": "interval", "fsync.interval.ms": 50}, {}), ({"fsync": "never"}, {"flush_ms": "50"})],
+    ids=str,
 )
 def test_an_interval_syncs_at_most_once_in_each_interval(start_broker: StartBroker, settings, configs) -> None:
     broker = start_broker(settings)
