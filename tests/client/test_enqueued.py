@@ -263,6 +263,37 @@ async def test_only_a_readers_own_failures_count_however_batches_are_shared_and_
     assert await committed(address) == INPUTS
 
 
+@pytest.mark.parametrize("concurrency", [1, 3])
+@pytest.mark.parametrize(("refusals", "letters"), [(1, []), (2, [b"3"])])
+async def test_a_retry_or_a_dead_letter_answers_for_the_results_of_a_failed_attempt(
+    address, concurrency, refusals, letters
+):
+    attempts = iter(range(refusals))
+
+    async def handle(record):
+        value = TOO_LARGE if record.offset == 3 and next(attempts, None) is not None else record.value
+        for delivery in [await producer.enqueue("out", value, partition=number) for number in (0, 1)]:
+            await delivery
+
+    async with lingering_producer(address) as producer, Consumer(address, "in", group="g") as consumer:
+        await consumer.process(handle, until="end", retries=1, dead_letter="dlq", concurrency=concurrency)
+
+    assert await committed(address) == INPUTS
+    assert await read_values(address, "dlq", len(letters)) == letters
+
+
+async def test_a_failed_attempt_doesnt_answer_for_the_result_of_an_earlier_record(address):
+    async def handle(record):
+        await producer.enqueue("out", result_of(record, refused=1))
+        if record.offset == 2:
+            await producer.flush()
+
+    async with lingering_producer(address) as producer, Consumer(address, "in", group="g") as consumer:
+        await consumer.process(handle, until="end", retries=0, dead_letter="dlq")
+
+    assert await committed(address) <= 1
+
+
 async def test_a_job_whose_result_fails_is_tried_again(address):
     attempts = []
 

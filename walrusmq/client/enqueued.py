@@ -102,6 +102,11 @@ class Span:
         self.ended.set_result(None)
 
 
+def _excuse(failures: list[Failure]) -> None:
+    for failure in failures:
+        failure.unchecked = range(0)
+
+
 def _find_successors(moved: list[Delivery]) -> dict[Batch, range]:
     """Records keep their order when they move, so neighbours stay neighbours in each new batch."""
     found: dict[Batch, range] = {}
@@ -159,7 +164,7 @@ Pending = Span | Queued
 
 
 class Enqueued:
-    """What the readers of one consumer, or the handler of one job, have enqueued. Used in the consumer's thread."""
+    """What the readers of one consumer, or the handlers of one streak, have enqueued. Used in the consumer's thread."""
 
     def __init__(self) -> None:
         self._pending: dict[Span, None] = {}
@@ -170,6 +175,8 @@ class Enqueued:
         self._must_go_on = False
         """Whether a failure has been checked, and the program hasn't gone on since."""
         self._is_closed = False
+        self._excused: list[Pending] = []
+        """What was pending at `excuse`. A task that a handler has started may enqueue more later."""
         self._alone = (self,)
 
     def include_caller(self) -> None:
@@ -190,6 +197,11 @@ class Enqueued:
         """Track no more failures."""
         self._is_closed = True
         self._failures.clear()
+
+    def excuse(self) -> None:
+        """Let its present records fail without holding up any reader. Their input comes again, or is a dead letter."""
+        self._excused = self.pending()
+        _excuse(list(self._failures))
 
     def pending(self) -> list[Pending]:
         """The records whose outcome is unknown. The inboxes come first, since records move from there into spans."""
@@ -212,6 +224,8 @@ class Enqueued:
                 self._failures += failures
             else:
                 self._overflow = failures[0].batch.error
+        if failures and not all(each.ended.done() for each in self._excused):
+            _excuse(failures)
         del self._pending[span]
 
     def find_unchecked_error(self) -> BaseException | None:

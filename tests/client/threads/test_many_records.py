@@ -9,6 +9,7 @@ import signal
 import threading
 import time
 from collections import Counter
+from random import Random
 
 import pytest
 from support.waiting import PATIENCE_S, eventually
@@ -534,3 +535,42 @@ def test_a_second_answer_raises_at_its_call(walrus):
             worker.release(job)
 
     assert walrus.lag("g") == 0
+
+
+def test_a_callback_on_a_finished_delivery_doesnt_overtake_earlier_callbacks(walrus):
+    def hold(_):
+        has_begun.set()
+        assert may_go_on.wait(PATIENCE_S)
+        called.append("first")
+
+    called, has_begun, may_go_on = [], threading.Event(), threading.Event()
+    with blocking.Producer(walrus.bootstrap_servers, linger_ms=60_000) as producer:
+        first, second = (producer.enqueue("t", value, partition=0) for value in (b"1", b"2"))
+        first.add_done_callback(hold)
+        flush = threading.Thread(target=producer.flush)
+        flush.start()
+        assert has_begun.wait(PATIENCE_S)
+
+        second.add_done_callback(lambda _: called.append("second"))
+        may_go_on.set()
+        flush.join()
+        producer.flush()
+        second.add_done_callback(lambda _: called.append("at once"))
+
+        assert called == ["first", "second", "at once"]
+
+
+def test_a_handlers_flush_that_fails_makes_one_dead_letter_and_the_commits_go_on(walrus):
+    def handle(record):
+        producer.enqueue("out", Random(1).randbytes(2000) if record.offset == 2 else b"x")
+        producer.flush()
+
+    fill(walrus, 5)
+    walrus.create_topic("out", max_message_bytes=1000)
+    with (
+        blocking.Producer(walrus.bootstrap_servers) as producer,
+        blocking.Consumer(walrus.bootstrap_servers, "t", group="g") as consumer,
+    ):
+        consumer.process(handle, until="end", retries=0, dead_letter="dlq")
+
+    assert (committed(walrus), numbers_in(walrus, "dlq")) == (5, [2])

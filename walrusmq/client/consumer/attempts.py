@@ -6,13 +6,14 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
 from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_header
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Item, Window
+from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.handlers import (
     described,
     described_with_cause,
@@ -60,6 +61,9 @@ class Streak:
     ends_at: float = 0.0
     is_open: bool = True
     """Whether the attempt at `item` has yet to be ended."""
+    enqueued: Enqueued = field(default_factory=Enqueued)
+    owns_results: bool = True
+    """Whether the results of the earlier items were stored before the attempt at `item` began."""
 
 
 def check_error_types(given: ErrorTypes) -> tuple[type[Exception], ...]:
@@ -125,7 +129,11 @@ class Attempts:
         except BaseException as error:
             if self.is_cancelled or is_own_cancellation(error) or not is_records_fault(error):
                 raise
+            if streak.owns_results:
+                streak.enqueued.excuse()
             return await self._handle_failure(streak.item, error, call)
+        finally:
+            streak.enqueued.close()
 
         return Outcome.VOID if self.is_cancelled else Outcome.HANDLED
 
@@ -133,6 +141,8 @@ class Attempts:
         handle = self.handle
         deserialize = self.deserializers.of_one
         streak.ends_at = clocks.steady_s() + STREAK_S
+        enqueued = streak.enqueued
+        enqueued.include_caller()
 
         while True:
             record = streak.item.record
@@ -143,6 +153,7 @@ class Attempts:
                 with self.tracer.process(record, self.group):
                     await require_awaitable(handle(deserialize(record)))
 
+            streak.owns_results = enqueued.is_settled
             if not streak.go_on(streak):
                 return
 

@@ -196,7 +196,7 @@ class ClientThread(LoopThread):
         self._users = 1
         self._functions = ThreadPerFunction()
         self._calls: set[Call[Any]] = set()
-        self._is_stopped = False
+        self.is_stopped = False
         self._posts: deque[Callable[[], object]] = deque()
         self._is_woken = False
         """Whether the loop will run the posts."""
@@ -243,7 +243,7 @@ class ClientThread(LoopThread):
         try:
             self._run_until_stopped()
         finally:
-            self._is_stopped = True
+            self.is_stopped = True
             self._run_posts()
             for call in list(self._calls):
                 if call.ended.locked():
@@ -286,7 +286,7 @@ class ClientThread(LoopThread):
         try:
             self.check_caller()
             self._calls.add(call)
-            if not self._is_stopped and self._send(begin, context):
+            if not self.is_stopped and self._send(begin, context):
                 self._wait_until_ended(call)
             if call.task is None or not call.task.done() or call.task.cancelled():
                 raise Closed("the client is closed")
@@ -301,7 +301,7 @@ class ClientThread(LoopThread):
     def post(self, callback: Callable[[], object]) -> None:
         """Run a function in the loop, before any later call. Once the loop has stopped, it runs at once."""
         self._posts.append(callback)
-        if self._is_stopped:
+        if self.is_stopped:
             self._run_posts()
         elif not self._is_woken and not self.is_forked:
             try:
@@ -349,7 +349,7 @@ class ClientThread(LoopThread):
             self.loop.stop()
 
         self._users -= 1
-        if not self._users and not self._is_stopped:
+        if not self._users and not self.is_stopped:
             asyncio.run_coroutine_threadsafe(wind_down(), self.loop)
             self._thread.join()
             self._has_ended.result()

@@ -50,7 +50,7 @@ class DeliveryFuture(Future[RecordMetadata]):
         if self.done():
             self._settle(real)
         else:
-            self.add_done_callback(self._settle)
+            self._inbox.thread.post(partial(self._watch, self._settle))
 
         own = vars(self)
         for attribute, value in vars(own.setdefault("_real", real)).items():
@@ -89,20 +89,28 @@ class DeliveryFuture(Future[RecordMetadata]):
         return self._find_delivery().result()
 
     def add_done_callback(self, fn: Callable[[Future[RecordMetadata]], object]) -> None:
-        if self.done():
+        """Callbacks run in order, so that of a finished delivery waits for those that were added before it."""
+        due = self._inbox.due_callbacks
+        if not due and self.done():
             self._call(fn)
         else:
-            self._inbox.thread.post(partial(self._watch, fn))
+            due.append(None)
+            self._inbox.thread.post(partial(self._watch, partial(self._call_in_turn, fn)))
 
-    def _watch(self, callback: Callable[[Future[RecordMetadata]], object]) -> None:
+    def _watch(self, then: Callable[[Future[RecordMetadata]], object]) -> None:
         if self._place is None:
             self._inbox.empty()
 
-        delivery = self._find_delivery()
-        if delivery.done():
-            self._call(callback)
+        if self._inbox.thread.is_stopped:
+            then(self)
         else:
-            delivery.add_done_callback(lambda _: self._call(callback))
+            self._find_delivery().add_done_callback(lambda _: then(self))
+
+    def _call_in_turn(self, callback: Callable[[Future[RecordMetadata]], object], _: object) -> None:
+        try:
+            self._call(callback)
+        finally:
+            self._inbox.due_callbacks.pop()
 
     def _call(self, callback: Callable[[Future[RecordMetadata]], object]) -> None:
         try:
@@ -121,6 +129,8 @@ class Inbox:
     def __init__(self, producer: Producer[Any, Any], thread: ClientThread) -> None:
         self.thread = thread
         self.is_closed = False
+        self.due_callbacks: list[None] = []
+        """One entry for each delivery's callback that hasn't returned. Unlike a number, it needs no lock."""
         self._producer = producer
         self._accumulator = producer._accumulator
         self._is_traced = producer._tracer is not None
