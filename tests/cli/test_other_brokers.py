@@ -134,8 +134,8 @@ def test_a_group_whose_offsets_are_refused_hides_no_other(
     )
     assert main(["groups", "list"]) == 0
     out, err = capsys.readouterr()
-    assert out.split()[4:] == ["a", "Empty", "-", "b", "Empty", "0"]
-    assert "The lag of a is unknown" in err
+    assert out.split()[4:] == ["a", "Empty", "-", "b", "Empty", "-"]
+    assert ("The lag of a is unknown" in err, "The lag of b" in err) == (True, False)
 
 
 def test_advice_about_python_does_not_show(other: ForeignBroker, capsys: pytest.CaptureFixture[str]) -> None:
@@ -156,4 +156,4 @@ def test_a_group_with_a_newer_protocol_is_described_without_members(
     other.answer("ListGroups", ListGroupsResponse(groups=[ListedGroup(group_id="g", group_state="Stable")]))
     other.answer("OffsetFetch", offset_fetch.OffsetFetchResponse(groups=[offset_fetch.OffsetFetchResponseGroup()]))
     assert (main(["groups", "describe", "g"]), main(["groups", "describe", "missing"])) == (0, 1)
-    assert capsys.readouterr().out == "g: Stable, members unknown, lag 0\n"
+    assert capsys.readouterr().out == "g: Stable, members unknown, lag unknown\n"

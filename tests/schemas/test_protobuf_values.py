@@ -138,7 +138,7 @@ def test_damaged_data_is_refused(data, complaint):
     ("kind", "form"),
     [
         ("sint64", FieldForm(FieldKind.INTEGER, False)),
-        ("optional float", FieldForm(FieldKind.FLOAT, True)),
+        ("optional float", FieldForm(FieldKind.FLOAT, True, is_single=True)),
         ("bool", FieldForm(FieldKind.BOOLEAN, False)),
         ("repeated string", FieldForm(FieldKind.OTHER, False)),
         ("Moon", FieldForm(FieldKind.OTHER, False, ("NEW", "FULL"))),

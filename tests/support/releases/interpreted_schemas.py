@@ -32,6 +32,7 @@ def load(folder: Path) -> SimpleNamespace:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(sources.extractfile(member).read().replace(b"walrusmq.", f"{PACKAGE}.".encode()))
 
+    (folder / PACKAGE / "runtime/__init__.py").write_text("")  # it would install that release's import hooks
     sys.path.append(str(folder))
     try:
         return SimpleNamespace(
