@@ -12,6 +12,7 @@ import os
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
+from walrusmq._pickling import PicklableError
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.metadata.commands import CommandListener, EndSession, RegisterNode
 from walrusmq.broker.metadata.feature_levels import highest_level
@@ -44,7 +45,7 @@ SKIPPED = ""
 """The version that is recorded for a node that the cluster has risen without."""
 
 
-class OldNodeRunning(DataFolderError):
+class OldNodeRunning(DataFolderError, PicklableError):
     """A node of an earlier release runs in a cluster that can't be upgraded node by node."""
 
     def __init__(self, node_ids: Collection[int]) -> None:

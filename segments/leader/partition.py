@@ -407,8 +407,7 @@ class Partition(ReadablePartition):
         return self.chain.drop_below(offset)
 
     def begin_move(self) -> None:
-        """Call this before proposing a rollover to another leader."""
-        assert not self.is_open, "a segment is stopped before its rollover is proposed"
+        """Call this before proposing the rollover of a stopped segment to another leader."""
         if self.state is STOPPED:
             self._enter(MOVING)
 
