@@ -431,6 +431,8 @@ async def test_a_last_delivery_that_fails_just_before_the_end_counts_only_after_
         await asyncio.wait([processing])
 
     is_excused = way != "stop"
+    if not is_excused:  # the job counts as done once the broker has stored its dead letter
+        await until(lambda: not walrus.lag("g"))
     assert (walrus.lag("g"), caplog.text.count("failed as the worker stopped")) == (is_excused, is_excused)
     assert caplog.text.count("failed in delivery") == 2 - is_excused
 

@@ -223,7 +223,8 @@ class ClientThread(LoopThread):
             super()._run()
 
     def _new_selector(self) -> SharingSelector:
-        return SharingSelector(super()._new_selector())
+        self._selector = SharingSelector(super()._new_selector())
+        return self._selector
 
     @property
     def state_lock(self) -> threading.Lock:

@@ -9,7 +9,6 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import wait
 from contextlib import suppress
-from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.client.consumer.consumer import Consumer
@@ -53,8 +52,9 @@ class ThreadedHandler(Workplace):
         contextvars.copy_context().run(call_in_thread, self._handle, record)
 
     async def run(self, streak: Coroutine[Any, Any, None]) -> None:
+        context = contextvars.copy_context()
         try:
-            future = self._threads.submit(partial(contextvars.copy_context().run, _run_at_once, streak))
+            future = self._threads.submit(lambda: context.run(_run_at_once, streak))
         except BaseException:
             streak.close()
             raise

@@ -29,7 +29,6 @@ class LoopThread(ABC):
         self.ident: int | None = None
         """The thread's id, as in log records."""
         self._pid = os.getpid()
-        self._selector: selectors.BaseSelector
         self._has_loop: Future[asyncio.AbstractEventLoop] = Future()
         self._has_ended: Future[None] = Future()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
@@ -43,8 +42,7 @@ class LoopThread(ABC):
         self.ident = threading.get_ident()
         self._has_ended.set_running_or_notify_cancel()
         try:
-            self._selector = self._new_selector()
-            self.loop = self._loop_type(self._selector)
+            self.loop = self._loop_type(self._new_selector())
             self.loop.call_soon(self._has_loop.set_result, self.loop)
             self._serve()
         except BaseException as error:
