@@ -34,7 +34,8 @@ CENTURY_MS = "3155760000000"
 
 @pytest.fixture(autouse=True)
 def only_work_for_requests(monkeypatch):
-    """The count of writes is stored ten times a second, however many requests there are."""
+    """The count of writes is stored ten times a second, and the logs' ends once, however many requests there are."""
+    monkeypatch.setattr("walrusmq.segments.restarts.log_ends.NOTE_S", int(NEVER_MS) / 1000)
     monkeypatch.setattr("walrusmq.segments.restarts.progress.Progress.advance", lambda _: None)
 
 
