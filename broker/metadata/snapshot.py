@@ -39,7 +39,6 @@ SNAPSHOT_VERSION = 8
 7, transactions, security and the object store; 8, what feature level 6 needs. Later levels add only tagged fields."""
 LEVEL_1_VERSION = 4
 """The version that 0.2.0 wrote, and that 0.1.0 didn't. See `ClusterImage.has_zero_epochs`."""
-BLOCKS_VERSION = 8
 SEGMENTS_PER_BLOCK = 250
 """Encoding or decoding a block takes about a millisecond."""
 _PREFIX = struct.Struct(">h")
