@@ -25,6 +25,7 @@ from walrusmq.broker.security.meters import Meters
 from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing.awake_clock import AwakeClock
 from walrusmq.runtime.timing.clocks import Clock
@@ -54,6 +55,9 @@ if TYPE_CHECKING:
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
     from walrusmq.runtime.disk.disk_health import DiskHealth
+
+MAX_PRODUCE_KINDS = 4
+"""How many prefixes of Produce requests a connection caches. This keeps them under 10 KB."""
 
 ProduceKind = tuple[str | bytes, int, int, str | None]
 """What the requests of one fast path have in common: the topic's name or id, acks, timeout and transactional id."""
@@ -210,8 +214,10 @@ class Context:
     connection: Connection
     api_version: int
     client_id: str | None
-    produce_fast_paths: dict[ProduceKind, FastPath | None] = field(default_factory=dict)
-    """The kinds of Produce request seen lately, oldest first. A kind has None until its second request arrives."""
+    produce_fast_paths: BoundedDict[ProduceKind, FastPath | None] = field(
+        default_factory=lambda: BoundedDict(MAX_PRODUCE_KINDS)
+    )
+    """The kinds of Produce request seen lately. A kind has None until its second request arrives."""
     fetch_progress: FetchProgress | None = None
     """Detects a stuck consumer. None until a fetch has returned records."""
     forwarded_rate: ForwardedRate | None = None

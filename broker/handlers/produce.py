@@ -82,8 +82,6 @@ FIRST_VERSION_WITH_IDS = 13
 #: zstd in requests before this version is refused (KIP-110).
 FIRST_VERSION_WITH_ZSTD = 7
 LEGAL_ACKS = (-1, 0, 1)
-#: How many request prefixes a connection caches. This keeps them under 10 KB.
-MAX_KINDS = 4
 #: Requests with a longer transactional id are decoded each time, which keeps the prefixes small.
 MAX_CACHED_ID_LENGTH = 256
 #: The limit on record errors per response. A small request can have millions of them.
@@ -218,8 +216,6 @@ def produce_fast_path_of(
     kinds = context.produce_fast_paths
     kind = topic.name or topic.topic_id, request.acks, request.timeout_ms, request.transactional_id
     if kind not in kinds:
-        if len(kinds) >= MAX_KINDS:
-            del kinds[next(iter(kinds))]
         kinds[kind] = None
         return None
 

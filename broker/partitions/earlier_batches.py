@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -20,6 +19,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandOverBatchesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.work.tasks import Tasks
 from walrusmq.segments.log.producers import HAND_OVER_MS, comes_after
 
@@ -67,8 +67,8 @@ class EarlierBatches:
         self._clock = clock
         self._awake = awake
         self._send_request = send_request
-        self._noted: OrderedDict[Key, _Noted] = OrderedDict()
-        """The lowest sequence number seen from each producer. The least recently updated entry comes first."""
+        self._noted: BoundedDict[Key, _Noted] = BoundedDict(MAX_NOTED, on_evicted=self._forget)
+        """The lowest sequence number seen from each producer."""
         self._incomplete_until_s = 0.0
         self._questions: set[tuple[Partition, Key, int]] = set()
         self._tasks = Tasks(logger)
@@ -152,13 +152,12 @@ class EarlierBatches:
         expired would be blocked by the entry for a batch that was stored long ago.
         """
         now_s = self._awake.monotonic()
-        noted = self._noted
-        known = noted.get(key)
+        known = self._noted.get(key)
         if known is not None and now_s < known.until_s and comes_after(base_sequence, known.base_sequence):
             return
 
-        noted[key] = _Noted(base_sequence, now_s + min(HAND_OVER_MS, self._settings.producer_id_expiration_ms) / 1000)
-        noted.move_to_end(key)
-        if len(noted) > MAX_NOTED:
-            _, evicted = noted.popitem(last=False)
-            self._incomplete_until_s = max(self._incomplete_until_s, evicted.until_s)
+        kept_s = min(HAND_OVER_MS, self._settings.producer_id_expiration_ms) / 1000
+        self._noted[key] = _Noted(base_sequence, now_s + kept_s)
+
+    def _forget(self, evicted: _Noted) -> None:
+        self._incomplete_until_s = max(self._incomplete_until_s, evicted.until_s)

@@ -7,7 +7,6 @@ large batch of which few records are acquired: ``batch_cuts.py`` cuts those out.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,6 +20,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import CONTROL, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.scan import CorruptLog, scan_headers
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_records
 from walrusmq.segments.segment import Abort
@@ -95,8 +95,7 @@ class Reader:
     """
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[Partition, list[_Piece]] = OrderedDict()
-        self._kept_bytes = 0
+        self._kept: BoundedDict[Partition, list[_Piece]] = BoundedDict(MAX_KEPT_BYTES, size_of=_bytes_of)
         self._cuts = BatchCuts()
 
     def deliver(self, partition: Partition, state: SharePartition, limits: FetchLimits, now_ms: int) -> Delivery | None:
@@ -150,7 +149,7 @@ class Reader:
 
     def forget(self, partition: Partition) -> None:
         """Drop a partition's cached reads."""
-        self._kept_bytes -= sum(len(piece.records) for piece in self._kept.pop(partition, ()))
+        self._kept.pop(partition, None)
 
     def _read(self, partition: Partition, offset: int, limits: FetchLimits, is_committed_only: bool) -> _Piece | None:
         max_bytes = min(limits.max_bytes, MAX_READ_BYTES)
@@ -170,18 +169,12 @@ class Reader:
 
         piece = _Piece(records, aborts, offset, is_committed_only)
         if isinstance(records, bytes):
-            self._keep(partition, piece)
+            self._kept[partition] = [piece, *self._kept.get(partition, ())][:MAX_KEPT_PER_PARTITION]
         return piece
 
-    def _keep(self, partition: Partition, piece: _Piece) -> None:
-        pieces = self._kept.setdefault(partition, [])
-        self._kept.move_to_end(partition)
-        pieces.insert(0, piece)
-        self._kept_bytes += len(piece.records)
-        if len(pieces) > MAX_KEPT_PER_PARTITION:
-            self._kept_bytes -= len(pieces.pop().records)
-        while self._kept_bytes > MAX_KEPT_BYTES:
-            self.forget(next(iter(self._kept)))
+
+def _bytes_of(pieces: list[_Piece]) -> int:
+    return sum(len(piece.records) for piece in pieces)
 
 
 def _walk(

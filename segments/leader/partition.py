@@ -54,7 +54,6 @@ from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.verification import FreshOffsets
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
 from walrusmq.segments.reads.readable_partition import ReadablePartition
-from walrusmq.segments.reads.reading import ReadEnds
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.rollover_reason import RolloverReason
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
@@ -448,7 +447,7 @@ class Partition(ReadablePartition):
         self.log.has_file = log.folder.is_made and self.next_producers is None
         self.high_position = 0
         self.high_timestamp = NO_TIMESTAMP
-        self.read_ends = ReadEnds()
+        self.read_ends.clear()
 
         self.leader_epoch = segment.leader_epoch
         self._syncs_each = syncs_each(self._config, segment)

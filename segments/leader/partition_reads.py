@@ -324,7 +324,7 @@ def _read_open(partition: ReadablePartition, offset: int, max_bytes: int, minimu
         raise
 
     if region is not None and region.position + region.size == limit:
-        ends.remember(partition.high_watermark, limit)
+        ends[partition.high_watermark] = limit
     return region
 
 

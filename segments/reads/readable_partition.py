@@ -10,12 +10,16 @@ from collections.abc import Callable
 from typing import Any
 
 from walrusmq.protocol.errors import FencedLeaderEpoch, UnknownLeaderEpoch
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.verification import FreshOffsets
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.reads.reading import ReadEnds, UnreadableRanges
+from walrusmq.segments.reads.reading import UnreadableRanges
 from walrusmq.segments.resources import StoreResources
+
+MAX_READ_ENDS = 32
+"""How many readers' positions are cached per log, so that readers at the end needn't scan at all."""
 
 
 class ReadablePartition:
@@ -74,8 +78,8 @@ class ReadablePartition:
 
         self.unreadable: UnreadableRanges | None = None
         """The offsets of malformed batches, which consumers skip. Usually None."""
-        self.read_ends = ReadEnds()
-        """Caches the positions in the open log at which recent reads ended."""
+        self.read_ends: BoundedDict[int, int] = BoundedDict(MAX_READ_ENDS)
+        """The position in the open log of each offset at which a recent read ended. The next usually begins there."""
         self.fresh_offsets = FreshOffsets()
         """Tracks which records were written so recently that a read needn't verify them."""
         self._watchers: dict[Callable[[Any], None], None] = {}

@@ -25,8 +25,6 @@ from walrusmq.segments.segment import SealedSegment
 
 MAX_RANGES = 1000
 """The limit on a partition's unreadable ranges. A dropped range is found again when a consumer gets stuck there."""
-MAX_READ_ENDS = 32
-"""How many readers' positions are cached per log, so that readers at the end needn't scan at all."""
 
 
 NOTHING_HERE = b""
@@ -63,25 +61,6 @@ class UnreadableRanges:
 
 class OffsetInGap(Exception):
     """All batches end before the offset. Its records are lost, and reads continue after the gap."""
-
-
-class ReadEnds:
-    """Caches the offset and file position at which recent reads ended, since the next read usually begins there."""
-
-    __slots__ = ("_positions",)
-
-    def __init__(self) -> None:
-        self._positions: dict[int, int] = {}
-
-    def get(self, offset: int) -> int | None:
-        return self._positions.get(offset)
-
-    def remember(self, offset: int, position: int) -> None:
-        positions = self._positions
-        if offset not in positions:
-            if len(positions) >= MAX_READ_ENDS:
-                del positions[next(iter(positions))]
-            positions[offset] = position
 
 
 def cut_region(

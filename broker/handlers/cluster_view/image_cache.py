@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import MutableMapping
 from typing import Any, Generic, TypeVar
 
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 
 Value = TypeVar("Value")
 
@@ -16,13 +18,12 @@ MAX_ENCODED_RESPONSES = 16
 class ImageCache(Generic[Value]):
     """Values derived from an image. The key must cover all other inputs. Never modify a cached value."""
 
-    __slots__ = ("_image", "_index", "_limit", "_values")
+    __slots__ = ("_image", "_index", "_values")
 
     def __init__(self, image: ClusterImage, limit: int | None = None) -> None:
         self._image = image
         self._index = -1
-        self._limit = limit
-        self._values: dict[Any, Value] = {}
+        self._values: MutableMapping[Any, Value] = {} if limit is None else BoundedDict(limit)
 
     def get(self, key: Any) -> Value | None:
         """The cached value, if the image hasn't changed."""
@@ -34,7 +35,5 @@ class ImageCache(Generic[Value]):
     def keep(self, key: Any, value: Value) -> Value:
         """Cache a value derived from the current image. Evicts the oldest one if the cache is full."""
         assert self._index == self._image.applied_index, "get() must be called first, to clear stale values"
-        if self._limit is not None and len(self._values) >= self._limit:
-            del self._values[next(iter(self._values))]
         self._values[key] = value
         return value

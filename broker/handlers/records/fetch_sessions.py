@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.handlers.records.subscription import PartitionKey, Subscription, TopicKey, WantedPartition
 from walrusmq.protocol.errors import FetchSessionIdNotFound, FetchSessionTopicIdError, InvalidFetchSessionEpoch
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.runtime.timing.time_slicer import Steps
 
 if TYPE_CHECKING:
@@ -86,21 +87,19 @@ class KeptSubscriptions:
     At the limit, the least recently used are evicted. That only costs time: the next fetch reads all its partitions.
     """
 
-    __slots__ = ("_kept", "_partitions")
+    __slots__ = ("_kept",)
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[int, Subscription] = OrderedDict()
-        self._partitions = 0
+        self._kept: BoundedDict[int, Subscription] = BoundedDict(
+            MAX_KEPT_PARTITIONS, size_of=len, on_evicted=Subscription.close
+        )
 
     def __len__(self) -> int:
         return len(self._kept)
 
     def pop(self, connection_id: int) -> Subscription | None:
         """Hand a connection's subscription to its next fetch, which must `keep` or close it."""
-        subscription = self._kept.pop(connection_id, None)
-        if subscription is not None:
-            self._partitions -= len(subscription)
-        return subscription
+        return self._kept.pop(connection_id, None)
 
     def keep(self, connection_id: int, subscription: Subscription) -> None:
         """Store a subscription for the connection's next fetch, or close it if it is too large."""
@@ -109,9 +108,6 @@ class KeptSubscriptions:
             subscription.close()
             return
         self._kept[connection_id] = subscription
-        self._partitions += len(subscription)
-        while self._partitions > MAX_KEPT_PARTITIONS:
-            self.discard(next(iter(self._kept)))
 
     def discard(self, connection_id: int) -> None:
         """Close a connection's subscription, if it has one."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from walrusmq.runtime.limits.bounded_dict import BoundedDict
 from walrusmq.segments.segment import PartitionKey
 
 FIRST_PAUSE_S = 1.0
@@ -30,14 +31,11 @@ class Referrals:
     __slots__ = ("_last",)
 
     def __init__(self) -> None:
-        self._last: dict[PartitionKey, _Referral] = {}
+        self._last: BoundedDict[PartitionKey, _Referral] = BoundedDict(MAX_REFERRALS)
 
     def admit(self, key: PartitionKey, offset: int, node_id: int, now_s: float) -> bool:
         """Whether to refer a consumer that asks for this offset to that node. If so, the referral is recorded."""
         last = self._last.get(key)
-        if last is None and len(self._last) >= MAX_REFERRALS:
-            del self._last[next(iter(self._last))]
-
         if last is None or last.node_id != node_id or (last.paused_until_s is None and offset != last.offset):
             self._last[key] = _Referral(node_id, offset)
             return True

@@ -108,6 +108,9 @@ async def test_a_batch_stays_behind_one_that_is_being_handed_over(tmp_path, monk
 
 @pytest.mark.parametrize("why", ["wrong node", "full disk", "no answer", "too many notes"])
 async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_path, monkeypatch, why):
+    if why == "too many notes":
+        monkeypatch.setattr(earlier_batches, "MAX_NOTED", 1)
+
     async with led_by_one(tmp_path) as nodes:
         if why == "full disk":
             with monkeypatch.context() as patch:
@@ -120,10 +123,11 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
                 Mock(side_effect=PeerUnreachable("cut off")),
             )
         else:
-            monkeypatch.setattr(earlier_batches, "MAX_NOTED", 0 if why == "too many notes" else 10)
             nodes[2].led.moves.stop_serving_moved()
             assert (await put_sequence(nodes[2], 0))[0] == RETRY
-            monkeypatch.setattr(earlier_batches, "MAX_NOTED", 10)
+            if why == "too many notes":
+                other = batch_of(b"x", producer=Producer(8, 0, 0))
+                nodes[2].partitions.batch_forwarder.earlier.remember(bytes(16), 0, memoryview(other))
         await roll(nodes, "t", 2)
         early = await held_back(nodes[1], 1)
         assert (await put_sequence(nodes[1], 0), await early) == ((0, 0), (0, 1))

@@ -12,7 +12,7 @@ from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log import verification
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.reads import reading
-from walrusmq.segments.reads.reading import MAX_READ_ENDS, ReadEnds, UnreadableRanges
+from walrusmq.segments.reads.reading import UnreadableRanges
 
 NEVER = LogConfig(durability=Durability.NEVER)
 
@@ -39,15 +39,6 @@ def test_the_lowest_unreadable_range_makes_room_for_a_new_one(monkeypatch):
         ranges.add(start, start + 5)
 
     assert [ranges.past(offset) for offset in (10, 20, 30)] == [10, 25, 35]
-
-
-def test_only_the_latest_ends_of_reads_are_remembered():
-    ends = ReadEnds()
-
-    for offset in [*range(MAX_READ_ENDS + 1), MAX_READ_ENDS]:
-        ends.remember(offset, 100 * offset)
-
-    assert [ends.get(offset) for offset in (0, 1, MAX_READ_ENDS)] == [None, 100, 100 * MAX_READ_ENDS]
 
 
 async def test_a_small_read_has_every_batch_that_fits(store):

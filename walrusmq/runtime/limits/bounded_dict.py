@@ -47,7 +47,8 @@ class BoundedDict(MutableMapping[K, V]):
         self.size += self._size_of(value)
 
         while self.size > self._limit and len(self._entries) > 1:
-            _, oldest = self.popitem()
+            _, oldest = self._entries.popitem(last=False)
+            self.size -= self._size_of(oldest)
             self._on_evicted(oldest)
 
     def __delitem__(self, key: K) -> None:

@@ -11,6 +11,7 @@ from support.wire.group_members import commit, make_coordinator
 from support.wire.reading import only_partition
 
 from walrusmq.broker.handlers import produce as handler
+from walrusmq.broker.handlers.context import MAX_PRODUCE_KINDS
 from walrusmq.broker.handlers.records.produce_fast_path import MIN_WAIT_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.frames import encode_request
@@ -165,10 +166,10 @@ async def test_a_connection_remembers_its_last_few_kinds_of_request(tmp_path: Pa
             await wire.ask(produce("t", INNER, timeout_ms=10_000 + kind), 9)
             return connection.fast_path is not None
 
-        kinds = range(handler.MAX_KINDS)
+        kinds = range(MAX_PRODUCE_KINDS)
         assert not any([await gets_fast_path(kind) for kind in kinds])
         assert all([await gets_fast_path(kind) for kind in kinds])
-        assert [await gets_fast_path(kind) for kind in (handler.MAX_KINDS, 1, 0)] == [False, True, False]
+        assert [await gets_fast_path(kind) for kind in (MAX_PRODUCE_KINDS, 1, 0)] == [False, True, False]
 
 
 @pytest.mark.medium

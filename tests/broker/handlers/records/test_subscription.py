@@ -279,6 +279,7 @@ async def test_records_that_arrive_between_two_slices_of_a_read_end_the_wait(
 
 async def test_the_kept_partitions_are_limited(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_sessions, "MAX_KEPT_PARTITIONS", 10)
+    node.services.fetches.kept_subscriptions = fetch_sessions.KeptSubscriptions()
     async with await Wire.to(node) as first, await Wire.to(node) as second:
         for wire, count, kept in (first, 6, 6), (second, 4, 10), (second, 5, 5), (first, 11, 5):
             assert len(answers_in(await wire.ask(from_each([at(index, 0) for index in range(count)]), 12))) == count
