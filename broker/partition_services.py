@@ -160,7 +160,7 @@ class PartitionServices:
         """
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
-        self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
+        self._parts.disk.on_unreadable = ReadErrors(self._parts.image, self._parts.clock, self._store).found
         self._follows_image = True
 
         image = self._parts.image

@@ -43,6 +43,7 @@ from walrusmq.consensus.proposals import Place, Proposal, Proposals, fail
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Change, Configuration, QuorumMember
 from walrusmq.consensus.raft.errors import ChangeRefused, InvalidRaftMessage, NotLeader, TooMuchUncommitted
+from walrusmq.consensus.raft.leadership import Leadership
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NOBODY, Message, Role, Snapshot
@@ -188,6 +189,25 @@ class MetadataLog:
     def leader(self) -> int:
         """The leader that this node knows, or NOBODY (-1)."""
         return self.core.leader
+
+    @property
+    def configuration(self) -> Configuration:
+        """The current members, and which of them vote."""
+        return self.core.configuration
+
+    @property
+    def may_serve(self) -> bool:
+        """Whether this node leads, and has committed everything that earlier leaders have."""
+        return self.core.may_serve
+
+    @property
+    def leadership(self) -> Leadership | None:
+        """What the leader knows about its followers. None if this node doesn't lead."""
+        return self.core.leadership
+
+    def is_member(self, node_id: int) -> bool:
+        """Whether a node is a member, or was one before an uncommitted change."""
+        return self.core.is_member(node_id)
 
     @property
     def is_alone(self) -> bool:

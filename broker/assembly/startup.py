@@ -146,7 +146,7 @@ class Startup:
             has_partitions=bool(store.folders.names),
             has_empty_log=log.is_new,
             has_joined=me.has_joined,
-            has_peers=len(log.core.configuration.members) > 1,
+            has_peers=len(log.configuration.members) > 1,
         )
         verdict = judge(late)
         stamps.void_outdated_stamps(FolderVerdict(verdict - first))

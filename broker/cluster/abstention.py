@@ -52,7 +52,7 @@ class Abstention:
             return False
 
         me = self._parts.me.node_id
-        voters = self._parts.proposer.log.core.configuration.voters
+        voters = self._parts.proposer.log.configuration.voters
         is_other_leaders = isinstance(message, AppendRequest) and message.sender != me
         if is_other_leaders and voters == {me} and message.sender not in self._parts.image.removed_nodes:
             self._parts.lifecycle.fail(OutdatedMetadata(self._parts.settings.data_dir, message.sender))
@@ -64,7 +64,7 @@ class Abstention:
         has_warned = False
         began_s = parts.awake.monotonic()
         while self.is_behind:
-            voters = parts.proposer.log.core.configuration.voters
+            voters = parts.proposer.log.configuration.voters
             are_copies = await asyncio.gather(*map(self._is_copy, voters - {parts.me.node_id}))
             if voters and 2 * are_copies.count(False) <= len(voters):
                 self._may_vote = True

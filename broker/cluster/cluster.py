@@ -184,7 +184,7 @@ class Cluster:
             return
 
         multi_node = self._multi_node
-        if not log.core.configuration.members and not multi_node.peers.has_met:
+        if not log.configuration.members and not multi_node.peers.has_met:
             if not join:
                 raise MembersUnknown(f"{folder} belongs to a node that knows no other member yet: set join")
             await multi_node.peers.rediscover(join)
@@ -196,7 +196,7 @@ class Cluster:
         Raises RemovedFromCluster, OutdatedMetadata, FeatureLevelTooLow.
         """
         parts = self._parts
-        is_only_voter = parts.proposer.log.core.configuration.voters == {parts.me.node_id}
+        is_only_voter = parts.proposer.log.configuration.voters == {parts.me.node_id}
         if self._run.has_copied_metadata and is_only_voter and listening_time_s(parts.settings):
             await parts.lifecycle.unless_failed(asyncio.sleep(COPY_WAIT_S))
 

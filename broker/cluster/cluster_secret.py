@@ -60,7 +60,7 @@ class ClusterSecret:
         ):
             return
 
-        others = {member.node_id for member in parts.proposer.log.core.configuration.members} - {parts.me.node_id}
+        others = {member.node_id for member in parts.proposer.log.configuration.members} - {parts.me.node_id}
         unproven = secret.unproven(others)
         if not unproven:
             secret.require()

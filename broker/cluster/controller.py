@@ -38,7 +38,7 @@ class Controller:
         self._image = parts.image
         self._proposer = parts.proposer
         self._watch = SessionWatch(parts.settings.lease_ms / 1000, parts.settings.lease_margin_ms / 1000)
-        self.disk_failures = DiskFailures(parts)
+        self.disk_failures = DiskFailures(parts.proposer, parts.awake)
         self._tasks = Tasks(logger)
         self._was_alone = True
         self._reserves_used: dict[int, int] = {}
@@ -133,7 +133,7 @@ class Controller:
     def _majoritys_reserve_used(self, latest: NodeHeartbeatRequest) -> int:
         """Commands need a majority of the voters to store them, and only the ones that are live can."""
         reported = self._reserves_used | {latest.node_id: latest.reserve_used_percent}
-        voters = self._proposer.log.core.configuration.voters
+        voters = self._proposer.log.configuration.voters
         self._reserves_used = {node_id: reported.get(node_id, 0) for node_id in voters if self._image.is_live(node_id)}
 
         majority = len(voters) // 2 + 1

@@ -12,7 +12,8 @@ from __future__ import annotations
 from math import inf
 from typing import NamedTuple
 
-from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.runtime.timing.awake_clock import AwakeClock
 
 RECENT_S = 1.0
 """A disk counts as failing for this long after a report, so disks that recover almost together cause no failover."""
@@ -36,9 +37,9 @@ class DiskFailures:
     It works as soon as this node is Raft's leader, because a leader whose disk hangs can't apply any entries.
     """
 
-    def __init__(self, parts: NodeParts) -> None:
-        self._awake = parts.awake
-        self._proposer = parts.proposer
+    def __init__(self, proposer: Proposer, awake: AwakeClock) -> None:
+        self._awake = awake
+        self._proposer = proposer
         self._heard_s: dict[int, float] = {}
         self._reports: dict[int, _Report] = {}
         self._proof = _Proof(0, -inf)
@@ -64,8 +65,8 @@ class DiskFailures:
         """
         log = self._proposer.log
         now_s = self._awake.monotonic()
-        leadership = log.core.leadership
-        voters = log.core.configuration.voters
+        leadership = log.leadership
+        voters = log.configuration.voters
         if leadership is None:
             return set()
 

@@ -7,12 +7,13 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.placement.disks import Disk, Disks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse
 from walrusmq.runtime.disk.disk_space import DiskSpace
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.segment import PartitionKey
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -23,9 +24,11 @@ REPORT_TIMEOUT_MS = 2_000
 class DiskReports:
     """If a node doesn't answer, its last report still counts."""
 
-    def __init__(self, parts: NodeParts, send: Callable[[int, Any, int], Awaitable[Any]]) -> None:
-        self._image = parts.image
-        self._slicer = parts.slicer
+    def __init__(
+        self, image: ClusterImage, slicer: TimeSlicer, send: Callable[[int, Any, int], Awaitable[Any]]
+    ) -> None:
+        self._image = image
+        self._slicer = slicer
         self._send = send
         self._reports: dict[int, DescribeNodeResponse] = {}
 

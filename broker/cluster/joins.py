@@ -60,9 +60,7 @@ class Joins:
     async def admit(self, request: JoinClusterRequest) -> JoinClusterResponse:
         """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
-        if log.core.may_serve and any(
-            node.id in self._running() for node in nodes_with_same_address(request, self._image)
-        ):
+        if log.may_serve and any(node.id in self._running() for node in nodes_with_same_address(request, self._image)):
             # A node with the same advertised address seems to be running. It may have just died, and be rejoining with
             # an empty folder. So ask for frequent heartbeats, and wait to see whether that node still answers.
             log.end_idle()
@@ -70,11 +68,11 @@ class Joins:
 
         if log.leader == NOBODY:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, f"it knows no controller. {NEEDS_MAJORITY}")
-        if not log.core.may_serve or (request.cluster_id is None and self._awaits_own_profile()):
+        if not log.may_serve or (request.cluster_id is None and self._awaits_own_profile()):
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
 
         running = self._running()
-        replaced = predecessor(request, self._image, log.core.configuration, running)
+        replaced = predecessor(request, self._image, log.configuration, running)
         was_lost = request.cluster_id is None and request.node_id in self._me.lost_nodes
         if (replaced is not None or was_lost) and self._is_used(request.node_id):
             # The node gets a new id, because it has forgotten the votes that it cast under its old id.
@@ -85,7 +83,7 @@ class Joins:
             return self._answer_join(*problem)
 
         node_id = request.node_id if request.node_id >= 0 else self._id_for(request)
-        known = log.core.configuration.member(node_id)
+        known = log.configuration.member(node_id)
         here = Address(request.host, request.port)
         change: Change | None = None
         if known is None:
@@ -101,7 +99,7 @@ class Joins:
 
         if known is None:
             logger.info("node %d joined from %s:%d", node_id, request.host, request.port)
-            if len(log.core.configuration.members) == 2:
+            if len(log.configuration.members) == 2:
                 logger.warning(
                     "with two nodes, only node %d can be the controller: add a third to tolerate a node failure",
                     self._me.node_id,
@@ -110,7 +108,7 @@ class Joins:
         response = self._answer_join(ErrorCode.NONE, None, node_id)
         # The replaced node's last registration may have been applied meanwhile, so read its incarnation again.
         if replaced is not None:
-            replaced = predecessor(request, self._image, log.core.configuration, running)
+            replaced = predecessor(request, self._image, log.configuration, running)
         if replaced is not None:
             logger.warning("node %d has an empty data folder, and replaces node %d", node_id, replaced.id)
             response.replaced_node_id = replaced.id
@@ -151,7 +149,7 @@ class Joins:
                 "feature.level.max",
             )
 
-        if request.cluster_id is not None and not self._proposer.log.core.is_member(request.node_id):
+        if request.cluster_id is not None and not self._proposer.log.is_member(request.node_id):
             # A node that registered was once a member. If it isn't now, it was removed, or dropped in a recovery.
             if request.node_id in self._image.removed_nodes or request.node_id in self._image.nodes:
                 return ErrorCode.BROKER_ID_NOT_REGISTERED, str(RemovedFromCluster(request.node_id))
@@ -180,7 +178,7 @@ class Joins:
         if request.node_id < 0 or self._handed_out.get(request.start_id) == request.node_id:
             return False
 
-        member = self._proposer.log.core.configuration.member(request.node_id)
+        member = self._proposer.log.configuration.member(request.node_id)
         if member is None:
             return request.node_id in self._image.nodes
         # the same node may retry: the first response was lost, or it stopped before storing it
@@ -194,7 +192,7 @@ class Joins:
         """The next free id. A retried request gets the same one."""
         known = self._handed_out.get(request.start_id)
         if known is None or known in self._image.removed_nodes:
-            members = self._proposer.log.core.configuration.members
+            members = self._proposer.log.configuration.members
             taken = {member.node_id for member in members} | self._image.nodes.keys()
             taken |= self._image.removed_nodes
             taken |= set(self._handed_out.values())  # nodes that join at this moment may not be members yet
@@ -232,7 +230,7 @@ class Joins:
             controller_id=NOBODY if code != ErrorCode.NONE and leader == self._me.node_id else leader,
             members=[
                 Member(node_id=member.node_id, host=member.host, port=member.port)
-                for member in self._proposer.log.core.configuration.members
+                for member in self._proposer.log.configuration.members
             ],
         )
 
@@ -280,7 +278,7 @@ class Joins:
         except (NotLeader, ChangeRefused, KafkaError) as error:
             logger.info("the voters can't be changed yet, retrying: %s", error)
         else:
-            voters = sorted(log.core.configuration.voters)
+            voters = sorted(log.configuration.voters)
             logger.info("the voters are now %s (voters: %d)", ", ".join(map(str, voters)), len(voters))
         finally:
             self._is_changing = False

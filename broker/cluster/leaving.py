@@ -86,7 +86,7 @@ class HandOver:
     def __init__(self, parts: NodeParts, send_request: SendRequest) -> None:
         self._parts = parts
         self._image = parts.image
-        self._reports = DiskReports(parts, send_request)
+        self._reports = DiskReports(parts.image, parts.slicer, send_request)
 
     async def reassign(self, node_id: int) -> None:
         """Take the node out of those partitions' assignments. Raises as `Proposer.propose`."""

@@ -52,4 +52,4 @@ class Majority:
         return node_ids - {self._parts.me.node_id} if self._lifecycle.is_sure_to_stop else node_ids
 
     def _is_majority(self, node_ids: Set[int]) -> bool:
-        return is_majority(node_ids, self._parts.proposer.log.core.configuration.voters)
+        return is_majority(node_ids, self._parts.proposer.log.configuration.voters)

@@ -235,7 +235,7 @@ class Membership:
     @property
     def is_elsewhere(self) -> bool:
         """Whether the log is known to have a different address for this node."""
-        me = self._proposer.log.core.configuration.member(self._me.node_id)
+        me = self._proposer.log.configuration.member(self._me.node_id)
         here = self._transport.identity.reached_at
         return me is not None and here is not None and here != Address(me.host, me.port)
 

@@ -216,7 +216,7 @@ class MultiNode:
     def _awaits_promotion(self) -> bool:
         log = self._proposer.log
         image = self._image
-        members = log.core.configuration
+        members = log.configuration
         able = {learner for learner in members.learners if image.is_live(learner)}
         nobody: set[int] = set()
         change = next_change(
@@ -265,11 +265,11 @@ class MultiNode:
         if request.cluster_id is not None:
             await self._check_not_live_elsewhere(request, peer)
 
-        if Address(request.host, request.port).is_possible and log.is_alone and log.core.may_serve:
+        if Address(request.host, request.port).is_possible and log.is_alone and log.may_serve:
             # the first peer will be given this node's address, so the log must have it by then
             self.peers.find_own_address([(request.host, request.port)])
             await self.admission.admit(self.peers.own_request())
-        elif log.core.may_serve and self.membership.is_elsewhere:  # or the asker would be given the old address
+        elif log.may_serve and self.membership.is_elsewhere:  # or the asker would be given the old address
             await self.admission.admit(self.peers.own_request())
         return await self._answer_join(request)
 
@@ -283,7 +283,7 @@ class MultiNode:
 
         Raises DuplicateBrokerRegistration.
         """
-        known = self._proposer.log.core.configuration.member(request.node_id)
+        known = self._proposer.log.configuration.member(request.node_id)
         transport = self.peers.transport
         if known is None or (known.host, known.port) == (request.host, request.port):
             return
@@ -308,7 +308,7 @@ class MultiNode:
         try:
             check_forwarded(command, self._image.feature_level)
         except UnreadableCommand:
-            leadership = log.core.leadership
+            leadership = log.leadership
             if leadership is None or log.applied_index < leadership.first_index:
                 raise NotLeader(log.leader) from None
             raise

@@ -194,7 +194,7 @@ class NodeStatus:
         ``address_of`` returns a node's address for the requesting client.
         """
         log = self._proposer.log
-        ids = sorted(self._image.nodes.keys() | {member.node_id for member in log.core.configuration.members})
+        ids = sorted(self._image.nodes.keys() | {member.node_id for member in log.configuration.members})
         responses = dict(zip(ids, await asyncio.gather(*map(self._details_of, ids)), strict=True))
         info = {
             node_id: response for node_id, response in responses.items() if isinstance(response, DescribeNodeResponse)
@@ -237,7 +237,7 @@ class NodeStatus:
         details = NodeDetails(node_id=node_id, state=state.value, session_age_ms=heard.get(node_id, -1))
         log = self._proposer.log
         registered = self._image.nodes.get(node_id)
-        member = log.core.configuration.member(node_id)
+        member = log.configuration.member(node_id)
 
         if member is not None:
             details.is_voter = member.is_voter

@@ -207,7 +207,7 @@ class Peers:
 
     def _is_member(self, node_id: int) -> bool:
         """Whether the node belongs to the cluster, according to the log or a controller."""
-        return self._proposer.log.core.is_member(node_id) or node_id in self._introduced
+        return self._proposer.log.is_member(node_id) or node_id in self._introduced
 
     def reached_at(self, listen: HostPort) -> HostPort:
         """Translate a listen address into a reachable one. A wildcard becomes the address that routes to the peers."""
@@ -233,7 +233,7 @@ class Peers:
         """
         if not self._names.is_named(node_id):
             return False
-        member = self._proposer.log.core.configuration.member(node_id)
+        member = self._proposer.log.configuration.member(node_id)
         return member is None or not (self.transport.is_up(node_id) and self.transport.is_at(node_id, member.host))
 
     def with_names(self, response: JoinClusterResponse) -> JoinClusterResponse:

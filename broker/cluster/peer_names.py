@@ -80,7 +80,7 @@ class PeerNames:
             self.names = self._saved | self.names
         except FileNotFoundError:
             if self._is_in_image and self._seeds:
-                self._doubted = {member.node_id for member in self._parts.proposer.log.core.configuration.members}
+                self._doubted = {member.node_id for member in self._parts.proposer.log.configuration.members}
         except (OSError, ValueError) as error:
             logger.warning("ignoring %s, so peers are dialed at their last addresses: %s", self._path, error)
 
@@ -155,7 +155,7 @@ class PeerNames:
 
         if self._transport().connected_at(node_id) != address:  # the peer is gone, so a failed lookup proves nothing
             return
-        member = self._parts.proposer.log.core.configuration.member(node_id)
+        member = self._parts.proposer.log.configuration.member(node_id)
         if name is None and member is not None and member.host != address.host:
             return  # a lookup may only have been slow, and the address in the log is still the old one
 
@@ -211,14 +211,14 @@ class PeerNames:
         self._missed_since_s = {peer_id: since_s.get(peer_id, now_s) for peer_id in missed if log.leader != NOBODY}
         for node_id, began_s in self._missed_since_s.items():
             is_overdue = now_s - began_s > SESSIONS_TO_FORGET * (settings.lease_ms + settings.lease_margin_ms) / 1000
-            member = log.core.configuration.member(node_id)
+            member = log.configuration.member(node_id)
             name = self.names.get(node_id)
             if is_overdue and member and name and member.host not in await self._hosts_or_none(name):
                 logger.info("node %d is live, but no longer has the name %s", node_id, name)
                 self.names.pop(node_id, None)
 
         for node_id in self.names.keys() & self._parts.image.removed_nodes:
-            if not log.core.is_member(node_id):
+            if not log.is_member(node_id):
                 del self.names[node_id]
 
         if self.names or self._saved:

@@ -338,8 +338,8 @@ class Removal:
         """Transfer leadership to another voter, because the controller itself is leaving."""
         try:
             log = self._proposer.log
-            if log.core.leadership is not None:
-                heirs = (log.core.configuration.voters & self._find_reachable_nodes()) - self._image.removed_nodes
+            if log.leadership is not None:
+                heirs = (log.configuration.voters & self._find_reachable_nodes()) - self._image.removed_nodes
                 await log.transfer_leadership(heirs, TRANSFER_TIMEOUT_S)
         finally:
             self._is_changing = False

@@ -166,7 +166,7 @@ class SteppingAside:
 
     def _transfer_leadership(self, fault: Fault) -> None:
         log = self._parts.proposer.log
-        if log.core.leadership is not None:
+        if log.leadership is not None:
             self._disk_failures.record_heartbeat(self._parts.me.node_id, fault.text)
             log.give_way(self._disk_failures.healthy_majority())
 

@@ -40,9 +40,7 @@ async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> D
         log = _metadata_log(await context.node.cluster.describe_members(), context)
         response.topics.append(TopicData(topic_name=METADATA_LOG_NAME, partitions=[log]))
         if context.api_version >= FIRST_VERSION_WITH_NODES:
-            response.nodes += [
-                _node(member, context) for member in context.node.proposer.log.core.configuration.members
-            ]
+            response.nodes += [_node(member, context) for member in context.node.proposer.log.configuration.members]
         return response
 
     async for topic in context.slicer.each(request.topics):

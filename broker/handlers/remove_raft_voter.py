@@ -32,7 +32,7 @@ def _refusal(request: RemoveRaftVoterRequest, context: Context) -> RemoveRaftVot
             error_message=f"the request is for cluster {request.cluster_id}, and this is {node.me.cluster_id}",
         )
 
-    voters = node.proposer.log.core.configuration.voters
+    voters = node.proposer.log.configuration.voters
     if request.voter_id not in voters or request.voter_directory_id != ZERO_UUID:
         known = ", ".join(map(str, sorted(voters)))
         return RemoveRaftVoterResponse(

@@ -101,12 +101,12 @@ class Gate:
         while not await log.wait_until(lambda: not self.is_old, LOOK_S):
             if await self._has_caught_up():
                 if self.is_old:
-                    await self._greet(log.core.configuration)
+                    await self._greet(log.configuration)
                 return
 
             if self._stored_level:
-                present = await self._greet(log.core.configuration, refuses=False)
-                self._report({member.node_id for member in log.core.configuration.members} - present)
+                present = await self._greet(log.configuration, refuses=False)
+                self._report({member.node_id for member in log.configuration.members} - present)
 
     async def _has_caught_up(self) -> bool:
         log = self._parts.proposer.log
@@ -154,7 +154,7 @@ class Gate:
         }
 
     async def _look_for_the_others(self) -> None:
-        present = await self._greet(self._parts.proposer.log.core.configuration, refuses=self.is_old)
+        present = await self._greet(self._parts.proposer.log.configuration, refuses=self.is_old)
         missing = self._awaited() - present
 
         skipped = {int(word) for word in (self._parts.settings.upgrade_without or "").split(",") if word}

@@ -98,10 +98,10 @@ class ObjectStore:
         )
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
         self._repairs: Repairs = Repairs(parts, store.files, partitions.repair().changes, claim, downloads, health)
-        self._old_folders = OldFolders(parts, downloads)
+        self._old_folders = OldFolders(parts.image, parts.slicer, downloads)
         self._tails = Tails(parts, store.files, self._uploads, claim, health)
         self.backlog = Backlog(parts, partitions, self._tails, health, rewrites)
-        self._scans = Scans(parts, self._uploads.found, self.backlog.found)
+        self._scans = Scans(parts.image, parts.slicer, self._uploads.found, self.backlog.found)
 
         self._cuts = OffsetCuts(
             parts,

@@ -53,7 +53,7 @@ class Claim:
         self._image = parts.image
         self._bucket = bucket
         self._health = health
-        self._turns = Turns(parts, bucket)
+        self._turns = Turns(parts.image, parts.proposer, bucket)
         self._work = SharedWork()
         self._checked = ""
         self._confirmed = "", -1

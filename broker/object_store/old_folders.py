@@ -20,7 +20,6 @@ from walrusmq.runtime.work.work_queue import WorkQueue
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.runtime.timing.time_slicer import TimeSlicer
     from walrusmq.segments.segment import SealedSegment
@@ -70,8 +69,9 @@ async def _needs(bucket: Bucket, name: SnapshotName, folder: str, slicer: TimeSl
 class OldFolders:
     """Logs when a restored or cloned cluster has copied all that it needs from its old folder. It deletes nothing."""
 
-    def __init__(self, parts: NodeParts, downloads: Downloads) -> None:
-        self._parts = parts
+    def __init__(self, image: ClusterImage, slicer: TimeSlicer, downloads: Downloads) -> None:
+        self._image = image
+        self._slicer = slicer
         self._downloads = downloads
         self._verdicts = WorkQueue(self._judge, 1, logger, "verifying the copies of an old folder")
         self._is_due = False
@@ -81,7 +81,7 @@ class OldFolders:
 
     def follow(self, folder: str, *, is_all_own: bool, is_first: bool) -> None:
         """Called after each snapshot. Verification begins once all its segments are in the cluster's ``folder``."""
-        lineage = self._parts.image.store_lineage
+        lineage = self._image.store_lineage
         if not is_all_own:
             self._is_due = True
         elif self._is_due or (is_first and lineage.origins):
@@ -89,8 +89,8 @@ class OldFolders:
             self._verdicts.add(folder)
 
     async def _judge(self, folder: str) -> None:
-        image = self._parts.image
-        slicer = self._parts.slicer
+        image = self._image
+        slicer = self._slicer
         origins = decode_origins(image.store_lineage.origins)
         if image.store_lineage.former_folder or not origins:
             logger.info("all stored segments are in %s now. Keep the old folder: it may have later records", folder)
@@ -116,8 +116,8 @@ class OldFolders:
 
         A restored segment is recognised by a leader epoch below its topic's `epoch_floor`.
         """
-        image = self._parts.image
-        async for held in self._parts.slicer.each(sealed_segments(image)):
+        image = self._image
+        async for held in self._slicer.each(sealed_segments(image)):
             if held is None or (topic := image.topics.get(held.topic_id)) is None:
                 continue
             if held.segment.size_bytes and held.segment.leader_epoch < topic.epoch_floor:

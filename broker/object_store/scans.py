@@ -17,8 +17,7 @@ from walrusmq.segments.segment import place_of
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.changes import MetadataChange
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
-    from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.runtime.timing.time_slicer import Steps
+    from walrusmq.runtime.timing.time_slicer import Steps, TimeSlicer
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.store")
@@ -87,8 +86,9 @@ def segment_at(image: ClusterImage, key: str) -> Steps[LocalSegment | None]:
 class Scans:
     """Looks in the background for sealed segments that have no object in the cluster's folder, and reports each."""
 
-    def __init__(self, parts: NodeParts, *on_found: Callable[[LocalSegment], None]) -> None:
-        self._parts = parts
+    def __init__(self, image: ClusterImage, slicer: TimeSlicer, *on_found: Callable[[LocalSegment], None]) -> None:
+        self._image = image
+        self._slicer = slicer
         self._on_found = on_found
         self._queue: WorkQueue[str | None] = WorkQueue(self._scan, 1, logger, "looking for segments to store")
 
@@ -114,10 +114,10 @@ class Scans:
             callback(found)
 
     async def _scan(self, topic_name: str | None) -> None:
-        await self._parts.slicer.run(self._steps(topic_name))
+        await self._slicer.run(self._steps(topic_name))
 
     def _steps(self, topic_name: str | None) -> Steps[None]:
-        image = self._parts.image
+        image = self._image
         topics = image.topics.values() if topic_name is None else filter(None, [image.topic(topic_name)])
         for topic, index, partition in partitions_of(topics):
             for page in pages_of(partition):

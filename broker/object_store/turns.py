@@ -18,7 +18,8 @@ from walrusmq.broker.metadata.store_claim import MAX_INDEX_DIGITS, BeginTurn, Cl
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
 
 if TYPE_CHECKING:
-    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.metadata.proposer import Proposer
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -44,9 +45,9 @@ class Turns:
     A turn is begun only after the previous turn is known to belong to this cluster.
     """
 
-    def __init__(self, parts: NodeParts, bucket: Bucket) -> None:
-        self._parts = parts
-        self._image = parts.image
+    def __init__(self, image: ClusterImage, proposer: Proposer, bucket: Bucket) -> None:
+        self._proposer = proposer
+        self._image = image
         self._bucket = bucket
         self.is_exclusive: bool | None = None
         """Whether the store refuses to create an object twice. None until this node has taken a turn."""
@@ -61,7 +62,7 @@ class Turns:
 
             if newest > lineage.turn:
                 # This node's metadata may be behind. Committing an empty command brings it up to date.
-                await self._parts.proposer.propose(ClaimStore())
+                await self._proposer.propose(ClaimStore())
                 is_own = False
             elif newest < lineage.turn:  # the turn is recorded, and its object isn't written yet or was deleted
                 if await self._bucket.create(_key(folder, lineage.turn), lineage.writer.encode()):
@@ -86,7 +87,7 @@ class Turns:
         turn = self._image.store_lineage.turn + 1
         await self.verify(folder)
 
-        await self._parts.proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
+        await self._proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
         old = await self.verify(folder)
         if self.is_exclusive is None:
             await self._try_condition(folder)

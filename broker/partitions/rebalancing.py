@@ -144,7 +144,7 @@ class Rebalancing:
     def _is_in_charge(self) -> bool:
         """A removed controller keeps its role until another node takes over, but no longer balances."""
         log = self._proposer.log
-        return not log.is_alone and log.core.may_serve and self._me.node_id in self._image.nodes
+        return not log.is_alone and log.may_serve and self._me.node_id in self._image.nodes
 
     async def _rebalance(self) -> None:
         if not self._is_in_charge:
@@ -226,7 +226,7 @@ class Rebalancing:
         if not (has_choices or balance.has_kept_leaders):
             return Disks({})
 
-        self._reports = self._reports or DiskReports(self._parts, self._call_peer)
+        self._reports = self._reports or DiskReports(self._parts.image, self._parts.slicer, self._call_peer)
         disks = await self._reports.collect()
         for move in self._replica_moves:
             disks.move([], [move.target], move.size_bytes)

@@ -11,9 +11,10 @@ import logging
 import os
 from functools import partial
 
-from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.runtime.disk.whole_files import remove_if_present
 from walrusmq.runtime.limits.log_budget import LogBudget
+from walrusmq.runtime.timing.clocks import Clock
 from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, parse_file_name, parse_folder_name
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
@@ -24,17 +25,15 @@ logger = logging.getLogger("walrusmq.repair")
 class ReadErrors:
     """Finds the segment of a file that `DiskHealth` reports as unreadable, and starts its repair."""
 
-    def __init__(self, parts: NodeParts, store: SegmentStore) -> None:
-        self._parts = parts
+    def __init__(self, image: ClusterImage, clock: Clock, store: SegmentStore) -> None:
+        self._image = image
+        self._clock = clock
         self._store = store
         self._lines = LogBudget(1)
 
     def found(self, path: str, reason: str) -> None:
         """Handle a failed read of a file. It is safe to call this repeatedly for the same file."""
-        if (
-            not self._request_repair(path, reason)
-            and (more := self._lines.admit(self._parts.clock.monotonic())) is not None
-        ):
+        if not self._request_repair(path, reason) and (more := self._lines.admit(self._clock.monotonic())) is not None:
             logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
 
     def _request_repair(self, path: str, reason: str) -> bool:
@@ -43,7 +42,7 @@ class ReadErrors:
         folder_path, name = os.path.split(path)
         key = parse_folder_name(os.path.basename(folder_path))
         named = parse_file_name(name)
-        topic = None if key is None else self._parts.image.topics.get(key[0])
+        topic = None if key is None else self._image.topics.get(key[0])
         if key is None or named is None or topic is None or key[1] >= len(topic.partitions):
             return False
 

@@ -25,7 +25,7 @@ class Takers:
 
     def __init__(self, parts: NodeParts, call_peer: CallPeer) -> None:
         self._parts = parts
-        self._reports = DiskReports(parts, call_peer)
+        self._reports = DiskReports(parts.image, parts.slicer, call_peer)
         self._shared_work = SharedWork()
         self._holdings: Holdings | None = None
         self._counted_s = -math.inf

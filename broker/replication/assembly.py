@@ -70,14 +70,15 @@ class ReplicationServices:
         self.rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000, cluster.steady_links_s)
         replica_timeout = ReplicaTimeout(parts, self.rejoins, cluster.stream_to)
         self.stream = Stream(
-            parts,
+            parts.image,
+            parts.metrics,
             store.appends,
             cluster.stream_to,
             replica_timeout,
             on_lost=self._lost,
             on_failed_sync=self.report_failed_sync,
         )
-        self._watermarks = Watermarks(parts, led, cluster)
+        self._watermarks = Watermarks(parts.image, parts.slicer, led, cluster)
         self.followed = FollowedPartitions(parts, store, cluster.call, led.log_config)
         self._followers = Followers(parts, store, led.log_config, has_opened, self.followed.raise_high_watermarks)
 

@@ -13,13 +13,14 @@ from collections.abc import Callable
 from itertools import islice
 
 from walrusmq.broker.cluster.cluster import Cluster
-from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.messages.internal.stream_batches import StreamBatchesRequest, Watermark
 from walrusmq.protocol.messages.internal.watch_watermarks import WatchWatermarksRequest, WatchWatermarksResponse
+from walrusmq.runtime.timing.time_slicer import TimeSlicer
 from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.replication")
@@ -33,11 +34,11 @@ MAX_WATERMARKS = 500
 class Watermarks:
     """Answers the followers' requests for watermarks, and keeps a `WatchingFollower` for each."""
 
-    def __init__(self, parts: NodeParts, led: LedPartitions, cluster: Cluster) -> None:
+    def __init__(self, image: ClusterImage, slicer: TimeSlicer, led: LedPartitions, cluster: Cluster) -> None:
         self._led = led
         self._cluster = cluster
-        self._slicer = parts.slicer
-        self._image = parts.image
+        self._slicer = slicer
+        self._image = image
         self._followers: dict[int, WatchingFollower] = {}
 
     async def answer(self, request: WatchWatermarksRequest, peer: Peer) -> WatchWatermarksResponse:

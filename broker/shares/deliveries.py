@@ -70,7 +70,7 @@ class Deliveries:
 
     def __init__(self, node: NodeParts, led: LedPartitions, store: ShareStore) -> None:
         self.sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, FetchingMember)
-        self.rules = GroupRules(node)
+        self.rules = GroupRules(node.image, node.settings, node.clock)
         self.counts = Counts()
         self._led = led
         self._slicer = node.slicer

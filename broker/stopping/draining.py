@@ -182,7 +182,7 @@ class Drain:
         absent = ", ".join(f"node {node_id}" for node_id in sorted(image.nodes.keys() - staying - {me}))
         cause = f" (down or stopping: {absent})" if absent else ""
 
-        if is_vote_needed(me, self._parts.proposer.log.core.configuration.voters, staying):
+        if is_vote_needed(me, self._parts.proposer.log.configuration.voters, staying):
             return f"the cluster has no majority without it{cause}"
 
         counting = count_dependent_partitions(me, staying, image, self._partitions.led.log_config)

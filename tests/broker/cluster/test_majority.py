@@ -15,8 +15,8 @@ def verdicts(voters=3, *, dead=(), stopping=(), cut_off=(), counts_itself=True):
     for node_id in stopping:
         image.nodes[node_id].is_stopping = True
 
-    core = SimpleNamespace(configuration=SimpleNamespace(voters=set(range(1, voters + 1))))
-    proposer = SimpleNamespace(log=SimpleNamespace(core=core))
+    log = SimpleNamespace(configuration=SimpleNamespace(voters=set(range(1, voters + 1))))
+    proposer = SimpleNamespace(log=log)
     lifecycle = Lifecycle()
     lifecycle.advance(Phase.DRAINING if counts_itself else Phase.STOPPING)
     parts = SimpleNamespace(image=image, lifecycle=lifecycle, me=SimpleNamespace(node_id=1), proposer=proposer)

@@ -36,7 +36,7 @@ class FakeLog:
         self.leader = NOBODY
         self.is_alone = False
         self.addresses = {NODE_ID: HERE}
-        self.core = SimpleNamespace(configuration=SimpleNamespace(member=self.addresses.get))
+        self.configuration = SimpleNamespace(member=self.addresses.get)
 
 
 class FakeNode:

@@ -129,7 +129,7 @@ async def test_a_cluster_changes_over_one_node_at_a_time_and_then_insists_unless
             )
             for number in (1, 2, 3)
         ]
-        await until(lambda: all(len(node.log.core.configuration.voters) == 3 for node in nodes))
+        await until(lambda: all(len(node.log.configuration.voters) == 3 for node in nodes))
         assert all(map(links_without_tls, nodes))
 
         for index in range(3):

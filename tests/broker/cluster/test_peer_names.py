@@ -80,7 +80,7 @@ async def test_a_failed_lookup_sends_nobody_to_the_old_address_of_a_peer_that_ha
     ):
         many = await node.cluster._ensure_multi_node()
         names = many.peers._names
-        await until(lambda: 1 in names.names and many._proposer.log.core.configuration.member(1))
+        await until(lambda: 1 in names.names and many._proposer.log.configuration.member(1))
         with monkeypatch.context() as patch:
             patch.setattr(many.peers.transport, "connected_at", lambda _: Address(NEW, port))
             patch.delitem(dns, "first.test")

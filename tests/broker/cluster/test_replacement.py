@@ -121,7 +121,7 @@ async def test_a_node_is_replaced_by_name_although_it_has_only_just_been_heard_f
     async def admit_after_a_last_sign_of_life(joins: Joins, request: JoinClusterRequest) -> JoinClusterResponse:
         monkeypatch.undo()
         await joins._proposer.propose(pod(3, "pod-3.test"))
-        joins._proposer.log.core.leadership._progress[3].heard_s = joins._awake.monotonic()
+        joins._proposer.log.leadership._progress[3].heard_s = joins._awake.monotonic()
         return await admit(joins, request)
 
     async with three_nodes(tmp_path) as (one, _, three):

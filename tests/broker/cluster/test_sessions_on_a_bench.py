@@ -170,7 +170,7 @@ class Member:
         self.aside = SteppingAside(
             bench.parts,
             self.registration,
-            DiskFailures(bench.parts),
+            DiskFailures(bench.parts.proposer, bench.parts.awake),
             bench.noting("reject"),
             lambda: self.cannot_replicate,
         )

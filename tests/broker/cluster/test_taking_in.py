@@ -30,7 +30,7 @@ async def answer(controller: Node, host: str, port: int, *, member: int | None =
 
 
 def address_in_log(node: Node, node_id: int) -> tuple[str, int]:
-    member = node.log.core.configuration.member(node_id)
+    member = node.log.configuration.member(node_id)
     assert member is not None
     return member.host, member.port
 

@@ -85,7 +85,7 @@ def test_members_are_described_with_their_role_their_address_and_when_they_last_
     node.clock = MovedClock(1000)
     node.describe_members = lambda: asyncio.sleep(0, DescribeMembersResponse(members=members))
     configuration = SimpleNamespace(members=[QuorumMember(2, "two", 9093, True)])
-    node.log = SimpleNamespace(is_alone=False, core=SimpleNamespace(configuration=configuration))
+    node.log = SimpleNamespace(is_alone=False, configuration=configuration)
 
     response = answer(describe_quorum, asking((METADATA, [0])), node, 2)
 

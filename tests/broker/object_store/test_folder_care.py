@@ -393,7 +393,7 @@ async def test_the_verdict_on_an_old_folder_comes_once_all_is_copied(bench, stor
     bench.image.topics[topic_id(1)].epoch_floor = 5
     store.seal("a")
     store.seal("b", **facts)
-    folders, counts = OldFolders(bench.parts, store.downloads), []
+    folders, counts = OldFolders(bench.parts.image, bench.parts.slicer, store.downloads), []
 
     for is_all_own, is_first in [(True, False), (False, True), (True, False), (True, False), (True, True)]:
         folders.follow(OWN, is_all_own=is_all_own, is_first=is_first)

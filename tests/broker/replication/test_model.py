@@ -177,7 +177,8 @@ class Story:
 
         image = SimpleNamespace(nodes=FOLLOWERS, applied_index=0, is_stopping=lambda node_id: False)
         self.stream = Stream(
-            SimpleNamespace(image=image, metrics=SimpleNamespace(replicated_bytes=0)),
+            image,
+            SimpleNamespace(replicated_bytes=0),
             SimpleNamespace(resume=self.paused.discard),
             lambda node_id: self.links[node_id] if self.links[node_id].is_up else None,
             SimpleNamespace(limit_s=lambda node_id: LIMIT_S, ran_out=lambda node_id, _: self.timed_out.add(node_id)),
@@ -426,7 +427,7 @@ async def test_a_member_is_told_each_change_of_the_watermarks_that_it_has_lately
         has_applied=lambda index: asyncio.sleep(0),
         stream_to=lambda node_id: None if watchers[node_id].link == "down" else watchers[node_id],
     )
-    watermarks = Watermarks(SimpleNamespace(slicer=TimeSlicer(), image=image), led, cluster)
+    watermarks = Watermarks(image, TimeSlicer(), led, cluster)
 
     async def ask(watcher):
         asked = chance.sample(partitions, 2)

@@ -49,7 +49,7 @@ class Leader:
         self.parts = QueueParts(
             node=bench.parts,
             store=self,
-            rules=GroupRules(bench.parts),
+            rules=GroupRules(bench.parts.image, bench.parts.settings, bench.parts.clock),
             reader=Reader(),
             dead_letters=DeadLetterTopic(self),
             counts=Counts(),

@@ -29,12 +29,12 @@ def others(node: Node) -> MultiNode:
 
 def voters(node: Node) -> set[int]:
     """The voters, according to this node."""
-    return set(node.log.core.configuration.voters)
+    return set(node.log.configuration.voters)
 
 
 def members(node: Node) -> set[int]:
     """The members of the metadata log, according to this node."""
-    return {member.node_id for member in node.log.core.configuration.members}
+    return {member.node_id for member in node.log.configuration.members}
 
 
 def is_settled(node: Node) -> bool:

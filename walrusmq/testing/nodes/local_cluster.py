@@ -293,7 +293,7 @@ class LocalCluster(LocalControls):
         ends_s = clocks.steady_s() + FAILOVER_TIMEOUT_S
         while clocks.steady_s() < ends_s:
             for host in self._serving():
-                if (node := host.node) is not None and node.log.core.may_serve:
+                if (node := host.node) is not None and node.log.may_serve:
                     return host
             time.sleep(POLL_S)
         raise TimeoutError(f"this cluster has elected no controller within {FAILOVER_TIMEOUT_S:g} s")

@@ -74,7 +74,7 @@ class Network:
     def _members(self) -> Configuration | None:
         """The Raft membership, according to the node with the newest metadata."""
         nodes = [node for host in self.hosts if (node := host.last_node) is not None]
-        return max(nodes, key=lambda node: node.image.applied_index).log.core.configuration if nodes else None
+        return max(nodes, key=lambda node: node.image.applied_index).log.configuration if nodes else None
 
     def serving(self) -> list[Host]:
         """The hosts whose nodes can serve clients. This waits for starting nodes that can reach a majority."""
