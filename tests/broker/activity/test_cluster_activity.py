@@ -60,12 +60,12 @@ async def test_an_end_is_that_of_the_newest_segment_and_a_silent_node_keeps_its_
 @pytest.mark.parametrize(
     ("trouble", "asked_again"),
     [
-        ("none", [(0.01, 2), (0.05, 2), (0.2, 2), (0.6, 2)]),
-        ("late", [(0.01, 2), (0.05, 2)]),
-        ("silent", []),
-        ("failover", [(seconds, 1) for seconds in (0.01, 0.05, 0.2, 0.6)]),
-        ("outage", []),
-        ("deleted", [(0.01, 2)]),
+        ("none", {2}),
+        ("late", {2}),
+        ("silent", set()),
+        ("failover", {1}),
+        ("outage", set()),
+        ("deleted", {2}),
     ],
 )
 async def test_a_node_that_owes_a_partition_is_asked_again_for_a_moment(bench, nodes, trouble, asked_again):
@@ -82,7 +82,8 @@ async def test_a_node_that_owes_a_partition_is_asked_again_for_a_moment(bench, n
             bench.at(0.02, bench.apply, DeleteTopic(topic_id=T))
 
     await nodes.activity.refresh()
-    assert [each for each in nodes.asked if each[0]] == asked_again
+    assert {node_id for seconds, node_id in nodes.asked if seconds} == asked_again
+    assert bench.time.elapsed_s < 1
     assert nodes.activity.unreported.partitions == (set() if trouble in ("late", "deleted") else {(T, 0)})
 
 

@@ -1,5 +1,6 @@
 """Which connections and troubles a node reports to whom. The test plays the connections and the groups."""
 
+from functools import partial
 from types import SimpleNamespace
 from typing import NamedTuple
 
@@ -14,11 +15,27 @@ from walrusmq.protocol.messages.clients import (
     UNMOVED_MS,
     ClientConnection,
     ClientQuery,
+    ClientReport,
     FlappingGroup,
+    NodeLoad,
     OneRecordProducer,
     WrittenTopic,
 )
 from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest
+
+LOAD = NodeLoad(requests_per_s=5)
+SEARCHES = {"find_unmoved_offsets": "unmoved", "find_read_rates": "read_rates", "find_fully_spread": "fully_spread"}
+
+
+def played_load(*_):
+    yield
+    return LOAD
+
+
+def played_search(field, *arguments):
+    (report,) = (each for each in arguments if isinstance(each, ClientReport))
+    setattr(report, field, ["found"])
+    yield
 
 
 class Writing(NamedTuple):
@@ -32,8 +49,9 @@ class Node:
         self.bench, self.open, self.one_record_connections = bench.build(), [], []
         for name in ("t", "u", "secret"):
             bench.create(name, 1)
-        for name in ("describe_load", "find_unmoved_offsets", "find_read_rates", "find_fully_spread"):
-            monkeypatch.setattr(clients, name, lambda *_, name=name: bench.note(name) or iter(()))
+        monkeypatch.setattr(clients, "describe_load", played_load)
+        for name, field in SEARCHES.items():
+            monkeypatch.setattr(clients, name, partial(played_search, field))
 
         self.groups, self.now_s = SimpleNamespace(started=None), bench.parts.clock.monotonic()
         rights = {"viewer": Viewer("secret", *hidden), "bob": Viewer("u")}
@@ -160,5 +178,5 @@ async def test_the_troubles_of_producers_and_groups(bench, monkeypatch, sees_clu
         FlappingGroup(group_id=name, rounds=cycles[name], during_ms=600, cause="why") for name in ("most", "some")
     ]
     assert (report.unmoved_ms, report.unmoved_since_ms) == (UNMOVED_MS, bench.parts.clock.now_ms() - UNMOVED_MS)
-    searches = ["describe_load"] * sees_cluster + ["find_unmoved_offsets", "find_read_rates", "find_fully_spread"]
-    assert bench.diary() == [f"0 {name}" for name in searches]
+    assert report.unmoved == report.read_rates == report.fully_spread == ["found"]
+    assert report.load == (LOAD if sees_cluster else NodeLoad())

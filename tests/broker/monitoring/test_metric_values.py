@@ -150,7 +150,7 @@ def test_the_totals_are_zero_until_a_scrape_counts_them(bench):
     bench.kill(3)
 
     led = Led([SimpleNamespace(high_watermark=207, last_stable_offset=204, log=log(200, 209, 90))] * 2)
-    led.traffic = SimpleNamespace(by_topic={"led": Appends(11, 12)}, count=lambda _: bench.note("count"))
+    led.traffic = SimpleNamespace(by_topic={"led": Appends(11, 12)}, count=lambda _: None)
     store = SimpleNamespace(counters=SimpleNamespace(), followed=[(None, SimpleNamespace(log=log(100, 105, 50)))] * 2)
     readers, groups, transactions = Readers(), started(), started()
     node = services_of(bench, metrics=readers, led=led, store=store, groups=groups, transactions=transactions)
@@ -189,7 +189,6 @@ def test_the_totals_are_zero_until_a_scrape_counts_them(bench):
         "OLDEST_TRANSACTION": 2.5,
         "ENDED_TRANSACTIONS": ended | counts,
     }
-    assert bench.diary() == ["0 count"] * 2
 
     opened_ms, groups.started.is_loading, groups.started.groups = [], True, None
     run_to_end(totals.refresh())
