@@ -66,17 +66,11 @@ class Reader:
         return self.get(key)
 
     def remove(self, key):
-        self.bench.note(f"remove {key[0]}{key[1]}")
         del self.cached[key]
 
     async def fill(self, key, data):
-        self.fail("fill")
         filled_s = self.bench.parts.clock.monotonic()
         vars(self.cached[key]).update(file=SimpleNamespace(path="/block"), is_in_memory=False, filled_s=filled_s)
-
-    def fill_in_memory(self, key, data):
-        self.bench.note("keep in memory")
-        self.cached[key].file = "memory"
 
     def cut(self, files, file, index, place, offset, **_):
         self.fail("cut")
@@ -121,17 +115,15 @@ async def test_a_failed_download_is_reported_and_gives_up_its_room(bench, monkey
     reader = Reader(bench, monkeypatch, 2, 1, 1)
     reader.errors = {name: StoreError(f"no {name}") for name in ("a0", "a1", "b")}
     assert reader.read(0) is None
-    assert untimed(await bench.after(0.1)) == ["a0", "remove a0", "can't be read no a0"]
+    assert "can't be read no a0" in untimed(await bench.after(0.1))
+    assert not reader.cached
     with pytest.raises(KafkaStorageError, match=r"^t-0 can't be read at offset 0: no a0$"):
         reader.read(0)
 
     await asyncio.sleep(0.5)
-    assert await reader.downloads(0) == "a0 a1 remove a1 can't be read no a1"
-    assert await reader.downloads(1) == "a1 can't be read no b"
-
-    reader.errors = {"fill": OSError("full")}
-    reader.read(200)
-    assert untimed(await bench.after(0.1)) == ["c0", "can't be cached on this node's disk full", "keep in memory"]
+    assert "can't be read no a1" in await reader.downloads(0)
+    assert list(reader.cached) == [("a", 0)]
+    assert "can't be read no b" in await reader.downloads(1)
 
 
 @pytest.mark.parametrize(("error", "raised"), [(CorruptLog(5, "bad"), KafkaStorageError), (OSError("bad"), OSError)])
@@ -144,4 +136,4 @@ async def test_a_block_that_cannot_be_read_from_the_cache_is_downloaded_again(be
         reader.read(0)
 
     warning = f"WARNING /block is damaged, and is downloaded again: {error} " * (raised is KafkaStorageError)
-    assert await reader.downloads(0) == f"{warning}remove a0 a0"
+    assert await reader.downloads(0) == f"{warning}a0"

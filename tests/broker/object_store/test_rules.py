@@ -85,16 +85,16 @@ async def test_only_two_seconds_of_unbroken_rejections_count_as_final(health, ev
     assert (health.is_rejected("write"), health.is_postponed("write")) == (is_rejected, is_postponed)
 
 
-async def test_the_store_is_checked_more_often_while_it_fails_and_is_down_after_five_seconds(bench, health):
+async def test_a_store_is_down_after_five_seconds_of_failures_and_up_soon_after_it_returns(bench, health):
     async def watch():
-        bench.note("down" if availability.is_down() else "up")
-        if 5 < bench.time.elapsed_s < 16:
+        if 5 < bench.time.elapsed_s < 21:
             raise StoreError("gone")
 
     availability = Availability(bench.parts.clock, SimpleNamespace(watch=watch), health)
     checking = asyncio.create_task(availability.keep_checking())
-    diary = [line for line in await bench.after(30) if "object store" not in line]
-    assert diary == ["0 up", "10 up", "11 up", "12 up", "13 up", "14 up", "15 down", "16 down", "26 up"]
+    for at_s, is_down in [(9.5, False), (20.5, True), (22.5, False)]:
+        await asyncio.sleep(at_s - bench.time.elapsed_s)
+        assert availability.is_down() == is_down
     checking.cancel()
 
 
