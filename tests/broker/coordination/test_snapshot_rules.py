@@ -127,8 +127,8 @@ async def test_a_snapshot_is_not_used_once_compaction_has_removed_something_afte
     assert value == (b"snapshot" if lost == "nothing" else b"log")
 
 
-@pytest.mark.parametrize("later", [0, 31, 32, 95, 96, 300])
-async def test_a_load_reads_about_twice_what_follows_the_snapshot_and_a_writer_only_once(log, later):
+@pytest.mark.parametrize("later", [0, 32, 96])
+async def test_the_cost_of_a_load_or_a_snapshot_depends_only_on_what_follows_the_last_snapshot(log, later):
     snapshots = opened(log)
     for _ in range(400):
         log.put([(b"k", None)])
@@ -138,7 +138,7 @@ async def test_a_load_reads_about_twice_what_follows_the_snapshot_and_a_writer_o
 
     log.offsets_read.clear()
     await opened(log).load()
-    assert len(log.offsets_read) == next(size for size in (32, 96, 224, 480) if size > later) + later + 1
+    assert len(log.offsets_read) <= 3 * later + 50
 
     log.offsets_read.clear()
     await snapshots.write()

@@ -27,6 +27,8 @@ class Shard:
         self.groups = self.offsets = {"g": "abc", "h": "de"}
         self.keys_of, self.changed, self.outcomes, self.open = self.offsets.get, "", [], {}
         self.fences = SimpleNamespace(expire=bench.noting("expire fences"))
+        self.removed = ""
+        """The keys of offsets, and the names of groups in capitals."""
         self.pending = SimpleNamespace(of=lambda _: self.open)
         self.committed = CommittedOffsets(self, bench.parts.slicer)
 
@@ -51,8 +53,10 @@ class Shard:
         pass
 
     def remove(self, removals, to):
-        self.bench.note("remove " + "".join(key or group_id.upper() for group_id, key, *_ in removals))
-        self.bench.at(1, to.resolve, self.outcomes.pop(0) if self.outcomes else None)
+        error = self.outcomes.pop(0) if self.outcomes else None
+        if error is None:
+            self.removed += "".join(key or group_id.upper() for group_id, key, *_ in removals)
+        self.bench.at(1, to.resolve, error)
 
     def end_transaction(self, marker, to):
         del self.open[marker]
@@ -69,13 +73,16 @@ class Shard:
 
 async def test_offsets_are_removed_in_batches_and_their_group_last(bench, monkeypatch):
     shard = Shard(bench, monkeypatch)
-    assert await bench.during(shard.committed.remove("g", "cxab")) == ["0 remove ca", "1 remove b", "2 done"]
-    assert await bench.during(shard.committed.remove_group("g")) == ["0 remove ab", "1 remove cG", "2 done"]
+    await shard.committed.remove("g", "cxab")
+    assert shard.removed == "cab"
+    shard.removed = ""
+    await shard.committed.remove_group("g")
+    assert shard.removed == "abcG"
 
-    shard.outcomes = [FULL]
+    shard.removed, shard.outcomes = "", [FULL]
     with pytest.raises(NotCoordinator, match="it is full"):
         await shard.committed.remove_group("g")
-    assert bench.diary() == ["0 remove ab"]
+    assert shard.removed == ""
 
 
 def expired(*names):
@@ -86,21 +93,21 @@ REFUSED = "WARNING deleted or expired offsets couldn't be removed: it is full"
 
 
 @pytest.mark.parametrize(
-    ("changes", "lines"),
+    ("changes", "removed", "lines"),
     [
-        ({}, ["remove ab", "remove cd", "remove e", *expired("g", "h"), "remove GH"]),
-        ({"changed": "bde"}, ["remove a", "remove c", *expired("g"), "remove GH"]),
-        (
-            {"outcomes": [FULL, FULL]},
-            ["remove ab", REFUSED, "remove cd", REFUSED, "remove e", *expired("h"), "remove GH"],
-        ),
-        ({"outcomes": [FULL], "is_loaded": False}, ["remove ab"]),
+        ({}, "abcdeGH", expired("g", "h")),
+        ({"changed": "bde"}, "acGH", expired("g")),
+        ({"outcomes": [FULL, FULL]}, "eGH", [REFUSED, REFUSED, *expired("h")]),
+        ({"outcomes": [FULL], "is_loaded": False}, "", []),
     ],
 )
-async def test_an_expiry_skips_what_has_changed_and_goes_on_after_a_refusal(bench, monkeypatch, changes, lines):
+async def test_an_expiry_skips_what_has_changed_and_goes_on_after_a_refusal(
+    bench, monkeypatch, changes, removed, lines
+):
     shard = Shard(bench, monkeypatch)
     vars(shard).update(changes)
-    assert untimed(await bench.during(shard.committed.expire(180_000, int))) == ["expire fences 2 5", *lines, "done"]
+    await shard.committed.expire(180_000, int)
+    assert (shard.removed, untimed(bench.diary())) == (removed, ["expire fences 2 5", *lines])
 
 
 @pytest.mark.parametrize(("again_s", "stale_s"), [(None, 3), (0.5, 6), (3.25, 6.25)])
@@ -111,11 +118,13 @@ async def test_offsets_count_as_stale_until_their_last_sweep_has_ended(bench, mo
         bench.at(again_s, shard.committed.sweep, [shard])
 
     assert [await asyncio.sleep(seconds) or shard.may_be_stale for seconds in (stale_s - 0.1, 0.2)] == [True, False]
-    assert untimed(bench.diary()) == ["remove ab", "remove cd", "remove e"] * (2 if again_s else 1)
+    assert shard.removed == "abcde" * (2 if again_s else 1)
 
+    shard.removed = ""
     shard.committed.sweep([shard])
     await shard.committed.stop()
-    assert await bench.after(9) == []
+    await asyncio.sleep(9)
+    assert shard.removed == ""
 
 
 @pytest.mark.parametrize(

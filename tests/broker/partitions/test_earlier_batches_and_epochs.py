@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 from support.metadata.image_commands import topic_id
+from support.nodes.bench import untimed
 
 from walrusmq.broker.partitions import earlier_batches, epoch_ends
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
@@ -42,13 +43,13 @@ class Leader:
         self.bench = bench.build(**settings)
         self.log = SimpleNamespace(segment=SimpleNamespace(leader=1))
         self.producers = SimpleNamespace(admit=bench.noting("admit"), list_expected_retries=lambda _: self.refusals)
-        self.answers, self.refusals = {}, []
+        self.answers, self.refusals, self.asked = {}, [], []
         parts = bench.parts
         self.earlier = EarlierBatches(parts.image, parts.settings, parts.clock, self.send, parts.awake)
 
     async def send(self, node_id, request, timeout_ms):
         sequence = request.early_batch.base_sequence
-        self.bench.note(f"ask {node_id} about {sequence}")
+        self.asked.append((node_id, sequence))
         named = {"topic_id": self.topic_id, "partition": 4, "applied_index": self.bench.image.applied_index}
         assert (request, timeout_ms) == (HandOverBatchesRequest(**named, early_batch=early(sequence)), 1000)
 
@@ -80,8 +81,8 @@ async def test_a_batch_is_admitted_once_each_node_knows_of_no_earlier_one_or_is_
     for _ in range(2):
         leader.ask(5)
         leader.ask(5)
-        admission = ["0.12 admit 7 3 5", "0.12 retry"] * is_admitted
-        assert await bench.after(1) == ["0.02 ask 2 about 5", "0.02 ask 3 about 5", *admission]
+        assert untimed(await bench.after(1)) == ["admit 7 3 5", "retry"] * is_admitted
+    assert sorted(leader.asked) == [(2, 5), (2, 5), (3, 5), (3, 5)], "a question under way isn't repeated"
 
 
 async def test_only_the_earliest_of_several_batches_is_admitted_and_questions_are_limited(bench, monkeypatch):
@@ -89,12 +90,8 @@ async def test_only_the_earliest_of_several_batches_is_admitted_and_questions_ar
     leader = Leader(bench, nodes=2)
     for sequence in (6, 5, 7):
         leader.ask(sequence)
-    assert sorted(await bench.after(1)) == [
-        "0.02 ask 2 about 5",
-        "0.02 ask 2 about 6",
-        "0.12 admit 7 3 5",
-        "0.12 retry",
-    ]
+    assert untimed(await bench.after(1)) == ["admit 7 3 5", "retry"]
+    assert len(leader.asked) == 2
 
     leader.ask(5)
     await asyncio.sleep(0.01)

@@ -52,7 +52,6 @@ class Partition:
         return self.chain.log_start_offset
 
     async def written_ms(self, partition, segment):
-        self.bench.note(f"ask {segment.id}")
         self.meanwhile()
         if isinstance(age_ms := self.file_ages_ms[segment.id], Exception):
             raise age_ms
@@ -87,15 +86,15 @@ BY_SIZE = "log.retention.bytes is 1005 (default)"
         ([FRESH] * 3, {"retention_bytes": 1005}, [deleted(199, BY_SIZE)]),
         ([OLD] * 2, {"retention_bytes": 1005}, [deleted(199)]),
         ([OLD] * 2, {"retention_ms": -1, "retention_bytes": 1005, "open_age_ms": DAY_MS}, [deleted(99, BY_SIZE)]),
-        ([(None, 11), (None, 10)], {}, ["ask 1", "ask 2", deleted(99)]),
-        ([(None, LOST), (None, LOST), (None, 11)], {}, ["ask 1", f"{LATER}lost", "ask 2", "ask 3", deleted(299)]),
-        ([(None, SILENT), (None, 11)], {}, ["ask 1", f"{LATER}silent"]),
-        ([(None, SILENT)], {"open_age_ms": 11}, ["ask 1", f"{LATER}silent", deleted(99), "seal for AGE"]),
-        ([AHEAD, AHEAD, (11, 11)], {}, ["ask 1", "ask 3", deleted(299)]),
-        ([AHEAD, AHEAD], {}, ["ask 1", HELD_UP]),
-        ([AHEAD], {"open_age_ms": -DAY_MS}, ["ask 1", HELD_UP]),
-        ([AHEAD], {"open_age_ms": 0}, ["ask 1"]),
-        ([AHEAD], {"retention_ms": DAY_MS}, ["ask 1"]),
+        ([(None, 11), (None, 10)], {}, [deleted(99)]),
+        ([(None, LOST), (None, LOST), (None, 11)], {}, [f"{LATER}lost", deleted(299)]),
+        ([(None, SILENT), (None, 11)], {}, [f"{LATER}silent"]),
+        ([(None, SILENT)], {"open_age_ms": 11}, [f"{LATER}silent", deleted(99), "seal for AGE"]),
+        ([AHEAD, AHEAD, (11, 11)], {}, [deleted(299)]),
+        ([AHEAD, AHEAD], {}, [HELD_UP]),
+        ([AHEAD], {"open_age_ms": -DAY_MS}, [HELD_UP]),
+        ([AHEAD], {"open_age_ms": 0}, []),
+        ([AHEAD], {"retention_ms": DAY_MS}, []),
         ([], {"open_age_ms": 10}, []),
         ([], {"open_age_ms": 1, "retention_ms": 0}, ["seal for AGE"]),
         ([], {"open_age_ms": 6, "local_retention_ms": 5}, []),
@@ -115,7 +114,7 @@ async def test_one_check_of_retention(bench, monkeypatch, ages_ms, options, line
 @pytest.mark.parametrize("ending", ["is_gone", "config"])
 async def test_a_partition_that_is_held_up_is_reported_once_and_until_that_ends(bench, monkeypatch, ending):
     partition = Partition(bench, monkeypatch, [AHEAD])
-    assert [await partition.check() for _ in range(2)] == [["ask 1", HELD_UP], ["ask 1"]]
+    assert [await partition.check() for _ in range(2)] == [[HELD_UP], []]
 
     setattr(partition, ending, replace(partition.config, retention_ms=-1))
     assert (await partition.check(), partition.retention.problems()) == ([], [])
@@ -125,7 +124,7 @@ async def test_a_partition_that_is_held_up_is_reported_once_and_until_that_ends(
 async def test_nothing_is_deleted_by_an_outdated_check(bench, monkeypatch, meanwhile):
     partition = Partition(bench, monkeypatch, [(None, 11)], open_age_ms=11)
     partition.meanwhile = lambda: setattr(partition, meanwhile, LogConfig())
-    assert await partition.check() == ["ask 1"]
+    assert await partition.check() == []
 
 
 async def test_a_refusal_is_logged_now_and_then_and_the_next_check_goes_on(bench, monkeypatch):

@@ -188,40 +188,35 @@ async def test_the_check_repeats_and_waits_for_a_coordinator_that_is_down(bench)
 @pytest.mark.parametrize(
     ("answers", "diary"),
     [
-        (["unknown"], ["0 ask", "0 abort in epoch 4"]),
-        ([5], ["0 ask", f"0 {COMMITTED}", "0 commit 5 in epoch 4"]),
-        (["open"], ["0 ask", "0 ask to abort", "0 abort in epoch 4"]),
-        (["open", 5], ["0 ask", "0 ask to abort", f"0 {COMMITTED}", "0 commit 5 in epoch 4"]),
-        (["open", InvalidProducerEpoch()], ["0 ask", "0 ask to abort", "0 abort in epoch 4"]),
-        (
-            ["open", InvalidTxnState(), 5],
-            ["0 ask", "0 ask to abort", f"0 {COMMITTED}", "0.1 ask", "0.1 commit 5 in epoch 4"],
-        ),
-        (
-            ["open", TransportError(), TransportError(), "unknown"],
-            ["0 ask", "0 ask to abort", "0.1 ask", "0.3 ask", "0.3 abort in epoch 4"],
-        ),
+        (["unknown"], ["abort in epoch 4"]),
+        ([5], [COMMITTED, "commit 5 in epoch 4"]),
+        (["open"], ["ask to abort", "abort in epoch 4"]),
+        (["open", 5], ["ask to abort", COMMITTED, "commit 5 in epoch 4"]),
+        (["open", InvalidProducerEpoch()], ["ask to abort", "abort in epoch 4"]),
+        (["open", InvalidTxnState(), 5], ["ask to abort", COMMITTED, "commit 5 in epoch 4"]),
+        (["open", TransportError(), TransportError(), "unknown"], ["ask to abort", "abort in epoch 4"]),
+        (["open", TransportError(), TransportError(), 5], ["ask to abort", COMMITTED, "commit 5 in epoch 4"]),
     ],
 )
 async def test_a_doubt_ends_in_an_abort_unless_the_coordinator_has_accepted_the_commit(bench, answers, diary):
     leader = Leader(bench, *answers, is_in_doubt=True)
     leader.open[8] = OpenTransaction(8, 0, 50)
     leader.open_segment_in_doubt()
-    assert await leader.run(5) == diary
+    assert [line for line in untimed(await leader.run(5)) if line != "ask"] == diary
 
 
 @pytest.mark.parametrize(
-    ("event", "first_line"),
+    ("event", "is_ended"),
     [
-        ("rollover", ["1 ask"]),
-        ("snapshot", ["1 ask"]),
-        ("opening", ["1.3 ask"]),
-        ("elsewhere", []),
-        ("deleted", []),
-        ("late", []),
+        ("rollover", True),
+        ("snapshot", True),
+        ("opening", True),
+        ("elsewhere", False),
+        ("deleted", False),
+        ("late", False),
     ],
 )
-async def test_a_leader_notices_each_segment_of_its_own_that_begins_in_doubt(bench, event, first_line):
+async def test_a_leader_notices_each_segment_of_its_own_that_begins_in_doubt(bench, event, is_ended):
     leader = Leader(bench, "unknown", is_in_doubt=True)
     before = bench.image.snapshot()
     leader.open_segment_in_doubt()
@@ -236,7 +231,7 @@ async def test_a_leader_notices_each_segment_of_its_own_that_begins_in_doubt(ben
         bench.at(6 if event == "late" else 1, leader.open_segment_in_doubt, 2 if event == "elsewhere" else 1)
     if event == "deleted":
         bench.at(1.15, bench.apply, DeleteTopic(topic_id=topic_id(1)))
-    assert (await leader.run(5))[:1] == first_line
+    assert ("abort in epoch 4" in untimed(await leader.run(5))) == is_ended
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,10 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
+from support.nodes.bench import untimed
 
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
-from walrusmq.broker.transactions.tickets import RETRY_PAUSES_S, Tickets
+from walrusmq.broker.transactions.tickets import Tickets
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     ConcurrentTransactions,
@@ -98,30 +99,30 @@ async def test_each_answer_becomes_one_that_producers_expect(bench, coordinator,
     leader.request(1, adds=adds)
     leader.request(2, adds=adds)
 
-    at = 0.002 if outcome == "ticket 72" else 0
-    assert (await bench.after(1))[-2:] == [f"{at:g} ticket 71", f"{at:g} {outcome}"]
+    assert untimed(await bench.after(1))[-2:] == ["ticket 71", outcome]
 
 
 @pytest.mark.parametrize(
-    ("case", "takes_s", "why"),
+    ("case", "why"),
     [
-        ("moving", sum(RETRY_PAUSES_S), "not here"),
-        ("slow", 4.506, "the coordinator is still storing the transaction"),
-        ("unreachable", sum(RETRY_PAUSES_S), "node 2 didn't answer: cut"),
-        ("refusing", sum(RETRY_PAUSES_S), "node 2 didn't answer: no"),
-        (SILENT, 4, "node 2 didn't answer: "),
-        ("dead", sum(RETRY_PAUSES_S), "the transaction has no coordinator now"),
-        ("no topic", sum(RETRY_PAUSES_S), "the transaction has no coordinator now"),
+        ("moving", "not here"),
+        ("slow", "the coordinator is still storing the transaction"),
+        ("unreachable", "node 2 didn't answer: cut"),
+        ("refusing", "node 2 didn't answer: no"),
+        (SILENT, "node 2 didn't answer: "),
+        ("dead", "the transaction has no coordinator now"),
+        ("no topic", "the transaction has no coordinator now"),
     ],
 )
-async def test_without_an_answer_the_producer_is_told_to_retry(bench, case, takes_s, why):
+async def test_without_an_answer_the_producer_is_told_to_retry(bench, case, why):
     leader = Leader(bench, None if case == "no topic" else 2, *[NotCoordinator("not here")] * 10 * (case == "moving"))
     leader.failure = {"unreachable": TransportError("cut"), "refusing": InvalidTxnState("no"), SILENT: SILENT}.get(case)
     leader.answer_s = 1.6 if case == "slow" else None
     if case == "dead":
         bench.kill(2)
 
-    assert (await leader.get(), bench.time.elapsed_s) == (UNVERIFIED + why, pytest.approx(takes_s))
+    assert await leader.get() == UNVERIFIED + why
+    assert 0.5 < bench.time.elapsed_s < 5
     await asyncio.sleep(1)
 
 

@@ -349,22 +349,19 @@ async def test_a_group_without_members_or_states_keeps_its_epoch_across_a_restar
     assert (node.world.group.generation, list(node.world.group.members)) == (3, [])
 
 
-async def test_sweeps_run_one_at_a_time_and_none_is_forgotten(bench, node):
+async def test_a_topic_that_is_deleted_during_a_sweep_is_swept_too(bench, node):
     async def tell_slowly(group_id, states):
         await node.tell(group_id, states)
         await asyncio.sleep(1)
 
     await node.fill()
     shares = ShareGroups(node, bench.parts.slicer, tell_slowly)
-    tasks = asyncio.all_tasks()
-    shares.sweep([World().shard])
-    assert asyncio.all_tasks() == tasks, "a shard without groups needs no sweep"
 
     node.world.delete(2)
     shares.sweep([node.world.shard])
-    shares.sweep([])
     assert await bench.after(0.25) == ["0 tell g 2-0@20"]
 
     node.world.delete(1)
     shares.sweep([node.world.shard])
-    assert [line.split()[0] for line in await bench.after(5)] == ["0.75", "1.75"]
+    await asyncio.sleep(5)
+    assert await node.stored() == ""

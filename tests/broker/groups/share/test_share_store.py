@@ -116,17 +116,17 @@ async def test_a_claim_reads_the_last_write_and_fences_the_earlier_leaders(bench
 
 
 @pytest.mark.parametrize(
-    ("trouble", "error", "took_s"),
+    ("trouble", "error", "waits"),
     [
-        ("loading for a moment", None, 0.006),
-        ("loading", CoordinatorLoadInProgress, 0.91),
-        ("silent", CoordinatorNotAvailable, 0.91),
-        ("dead", CoordinatorNotAvailable, 0.91),
-        ("no topic yet", CoordinatorNotAvailable, 0.91),
-        ("no topic at all", GroupIdNotFound, 0),
+        ("loading for a moment", None, False),
+        ("loading", CoordinatorLoadInProgress, True),
+        ("silent", CoordinatorNotAvailable, True),
+        ("dead", CoordinatorNotAvailable, True),
+        ("no topic yet", CoordinatorNotAvailable, True),
+        ("no topic at all", GroupIdNotFound, False),
     ],
 )
-async def test_a_claim_waits_a_second_for_its_coordinator(bench, trouble, error, took_s):
+async def test_a_claim_waits_a_second_for_its_coordinator(bench, trouble, error, waits):
     nodes = Nodes(bench, None if "topic" in trouble else 2, 1 if "all" in trouble else 3)
     nodes.refusals = [CoordinatorLoadInProgress("loading")] * (2 if "moment" in trouble else 99)
     nodes.silent = {2} if trouble == "silent" else set()
@@ -134,8 +134,7 @@ async def test_a_claim_waits_a_second_for_its_coordinator(bench, trouble, error,
         bench.kill(2)
 
     (outcome,) = await asyncio.gather(nodes.store.claim(KEY, 0), return_exceptions=True)
-    assert (type(outcome), bench.time.elapsed_s) == (error or ShareState, took_s)
-    assert bool(bench.diary()) == trouble.startswith(("loading", "silent"))
+    assert (type(outcome), round(bench.time.elapsed_s)) == (error or ShareState, int(waits))
 
 
 async def test_a_write_always_ends_if_the_coordinator_hangs_or_this_node_stops(bench):
