@@ -8,6 +8,7 @@ import json
 import signal
 import threading
 import time
+import tracemalloc
 from collections import Counter
 from random import Random
 
@@ -574,3 +575,31 @@ def test_a_handlers_flush_that_fails_makes_one_dead_letter_and_the_commits_go_on
         consumer.process(handle, until="end", retries=0, dead_letter="dlq")
 
     assert (committed(walrus), numbers_in(walrus, "dlq")) == (5, [2])
+
+
+def test_process_unpacks_little_of_a_backlog_in_many_partitions(walrus, monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.reader.ALL_RUNS_BYTES", 1 << 20)
+    partitions, backlog_bytes = 32, 16 << 20
+    walrus.create_topic("t", partitions=partitions)
+    with blocking.Producer(walrus.bootstrap_servers) as producer:
+        for _, partition in itertools.product(range(8), range(partitions)):
+            for _ in range(8):
+                producer.enqueue("t", bytes(8192), partition=partition)
+            if partition == partitions - 1:
+                producer.flush()  # so that the batches are small
+
+    def handle(record):
+        time.sleep(0.01)
+        begun.add(record.partition)
+        if len(begun) == partitions:
+            raise Enough
+
+    begun = set()
+    with blocking.Consumer(walrus.bootstrap_servers, "t", auto_offset_reset="earliest") as consumer:
+        tracemalloc.start()
+        try:
+            read(consumer, "process", handle)
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert peak_bytes < backlog_bytes / 2

@@ -35,7 +35,7 @@ from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
-from walrusmq.client.records import Record
+from walrusmq.client.records import Record, payload_bytes
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
@@ -45,6 +45,8 @@ GAP_SHARE = 0.5
 RUN_RECORDS = 1024
 RUN_BYTES = 512 << 10
 """How much is unpacked for one crossing between threads, which costs as much as a hundred small records."""
+ALL_RUNS_BYTES = 4 << 20
+"""The partitions share this, because ``process`` holds a run of each."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -177,8 +179,10 @@ class Reader:
         try:
             is_used_up = position.at >= len(position.unpacked)
             position.unpack()
-            if is_used_up and self.reads_in_runs:
-                position.unpack_run(RUN_RECORDS, RUN_BYTES)
+            if is_used_up and self.reads_in_runs and position.at < len(position.unpacked):
+                size_bytes = min(RUN_BYTES, ALL_RUNS_BYTES // max(1, len(self.fetcher.positions)))
+                record_bytes = max(1, payload_bytes(position.unpacked[position.at]))
+                position.unpack_run(min(RUN_RECORDS, size_bytes // record_bytes), size_bytes)
         finally:
             if not (has_records := position.at < len(position.unpacked)):
                 self.fetcher.recheck(position)
