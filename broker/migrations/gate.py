@@ -13,6 +13,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from walrusmq._pickling import PicklableError
+from walrusmq.broker.cluster.majority import is_majority
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.metadata.commands import CommandListener, EndSession, RegisterNode
 from walrusmq.broker.metadata.feature_levels import highest_level
@@ -106,7 +107,7 @@ class Gate:
 
             if self._stored_level:
                 present = await self._greet(log.configuration, refuses=False)
-                self._report({member.node_id for member in log.configuration.members} - present)
+                self._report({member.node_id for member in log.configuration.members} - present, present)
 
     async def _has_caught_up(self) -> bool:
         log = self._parts.proposer.log
@@ -161,7 +162,7 @@ class Gate:
         for node_id in missing & skipped:
             if not self._image.is_live(node_id):  # until then, it may have a lease
                 await self._skip(self._image.nodes[node_id])
-        self._report(missing - skipped)
+        self._report(missing - skipped, present)
 
     async def _greet(self, members: Configuration, *, refuses: bool = True) -> set[int]:
         """The members that run, this one included."""
@@ -180,11 +181,15 @@ class Gate:
         stranded = sum(bool(offsets_only_on(self._image, each, [node.id])) for _, _, each in self._image.partitions())
         logger.warning(
             "the upgrade goes on without node %d. If that node had a longer retention than the others, they may now "
-            "delete records that it kept. It has the only copy of records of %s. They can't be read until it starts "
-            "with this version",
+            "delete records that it kept",
             node.id,
-            counted(stranded, "partition"),
         )
+        if stranded:
+            logger.warning(
+                "node %d has the only copy of records of %s. They can't be read until it starts with this version",
+                node.id,
+                counted(stranded, "partition"),
+            )
 
         registration = RegisterNode(
             node_id=node.id,
@@ -197,7 +202,7 @@ class Gate:
         )
         await proposer.propose(EndSession(node_id=node.id, incarnation=await proposer.propose(registration)))
 
-    def _report(self, missing: Collection[int]) -> None:
+    def _report(self, missing: Collection[int], present: set[int]) -> None:
         now_s = self._parts.clock.monotonic()
         is_news = self._reported and missing != self._reported
         if not missing or (now_s < self._report_at_s and not is_news):
@@ -205,12 +210,17 @@ class Gate:
 
         self._reported = missing
         self._report_at_s = now_s + REMIND_S
+        if is_majority(present, self._parts.proposer.log.configuration.voters):
+            way_out = (
+                f"restart one of the others with --upgrade-without {','.join(map(str, sorted(missing)))}. Then only "
+                "the others' retention counts, and records without another copy stay offline"
+            )
+        else:
+            way_out = "start it on a majority of the nodes. If most are lost for good, use walrusmq node recover"
         logger.warning(
-            "the upgrade waits for %s, and no client is served until then: start this version there. If you can't, "
-            "restart one of the others with --upgrade-without %s. Then only the others' retention counts, and records "
-            "without another copy stay offline",
+            "the upgrade waits for %s, and no client is served until then: start this version there. If you can't, %s",
             _in_words(missing),
-            ",".join(map(str, sorted(missing))),
+            way_out,
         )
 
 

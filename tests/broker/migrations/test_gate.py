@@ -91,6 +91,7 @@ async def test_the_others_name_a_missing_node_and_delete_nothing_meanwhile(tmp_p
         before = records_in(tmp_path)
         cluster.launch(*first, log_retention_ms=1, log_retention_check_interval_ms=50)
         await until(lambda: f"the upgrade waits for {missing}" in caplog.text)
+        assert ("--upgrade-without" if len(first) == 2 else "walrusmq node recover") in caplog.text
         assert not any(start.done() for start in cluster.starts.values())
         assert records_in(tmp_path) == before
 
@@ -104,7 +105,7 @@ async def test_the_upgrade_goes_on_without_a_named_node_which_can_return_with_it
         cluster.launch(2, upgrade_without="3")
         await cluster.ready()
         assert "the upgrade goes on without node 3" in caplog.text
-        assert "It has the only copy of records of" in caplog.text
+        assert "has the only copy of records of" in caplog.text
 
         cluster.launch(3)
         await cluster.check_whole()
