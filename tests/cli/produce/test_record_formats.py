@@ -274,12 +274,15 @@ def test_a_bad_file_stores_nothing(run, walrus, monkeypatch) -> None:
     good = "id,name\n" + f"1,{'tea' * 100}\n" * 1000
     Path("short.csv").write_text(good + "2\n")
     Path("large.csv").write_text(f"id,name\n1,tea\n2,{random.Random(1).randbytes(3000).hex()}\n")
-    Path("cut.gz").write_bytes(gzip.compress(b"tea\nmilk\n", mtime=0)[:-1])
 
     assert "line 1002 has 1 cell," in run("produce orders -i short.csv", code=1).err
     assert shown[0].startswith("checking")
     assert "line 3 takes" in run("produce orders -i large.csv", code=1).err
-    assert "cut off" in run("produce orders -i cut.gz", code=1).err
+    for size in (-1, 2, 1, 0):
+        Path("cut.gz").write_bytes(gzip.compress(b"tea\nmilk\n", mtime=0)[:size])
+        assert "cut off" in run("produce orders -i cut.gz", code=1).err
+    Path("wide").write_bytes("tea".encode("utf-16-le"))
+    assert "add --encoding utf-16-le" in run("produce orders -i wide", code=1).err
     assert run("consume orders").out == ""
 
 

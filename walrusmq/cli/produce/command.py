@@ -38,7 +38,8 @@ Cells stay text, unless --schema gives their types. An empty cell is then null, 
 except in text. `--rename-column 'Unit Price=unit_price'` or `--columns id,unit_price` renames columns to match the
 schema. A JSON Schema's `date` and `date-time` cells are converted only with --date-format or --time-zone.
 
-Text is read as UTF-8, unless it begins with a byte order mark, or you give --encoding.
+Text is read as UTF-8, unless it begins with a byte order mark, or you give --encoding. Without either, plain lines are
+sent as bytes.
 
 If the records may not be what you mean, a warning names the remedy, and nothing is sent without --yes, or a yes on a
 terminal. For example, --columns replaces the first line, which may be a row. So give --header-line 0 for a file without

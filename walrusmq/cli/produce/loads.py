@@ -43,7 +43,7 @@ class Load:
             raise Failed("there is no value to send, and standard input is closed")
         if stream.isatty():
             click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
-        return await Input(stream.fileno()).unpacked(note)
+        return await Input(stream.fileno()).unpacked(str(self._file.name) if self._file else "", note)
 
     def named(self, note: Note) -> Note:
         """Put the name before each notice."""

@@ -34,5 +34,8 @@ def refuse_packed(start: bytes) -> None:
 def unmarked_encoding(start: bytes) -> str | None:
     """UTF-16 or UTF-32, if lines without a byte order mark look so. They could also be binary."""
     encoding = json.detect_encoding(start)
-    is_wide = encoding != "utf-8" and not start.startswith(MARKS)
-    return encoding if is_wide and "\n".encode(encoding) in start else None
+    if encoding == "utf-8" or start.startswith(MARKS):
+        return None
+
+    text = start.decode(encoding, "replace")
+    return encoding if "\n" in text or (text.isascii() and text.isprintable()) else None

@@ -79,7 +79,7 @@ class Input:
         os.lseek(self._descriptor, -len(chunk), os.SEEK_CUR)
         return chunk
 
-    async def unpacked(self, note: Note) -> Input:
+    async def unpacked(self, name: str, note: Note) -> Input:
         """This input, or its content if it is gzip. A pipe of gzip is read to its end. Raises BadInput and OSError."""
         start = self.peek()
         while not (self.is_file or self.is_typed) and len(start) < len(GZIP) and GZIP.startswith(start):
@@ -88,6 +88,8 @@ class Input:
             if not chunk:
                 break
 
+        if name.lower().endswith(".gz") and len(start) < len(GZIP) and GZIP.startswith(start):
+            raise BadInput("the gzip data is cut off at its start")
         return GzipInput((await self.as_file(note))._descriptor) if start.startswith(GZIP) else self
 
     async def as_file(self, note: Note) -> Input:

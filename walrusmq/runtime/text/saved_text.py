@@ -92,7 +92,8 @@ class LineSplitter:
         except UnicodeError as error:
             before = error.object[: error.start] if isinstance(error, UnicodeDecodeError) else b""
             number = self.count + before.decode(self._encoding, "replace").count("\n") + 1
-            raise UnreadableText(f"line {number} {undecodable(self._encoding)}") from None
+            problem = "is cut off within a character" if is_last and not chunk else undecodable(self._encoding)
+            raise UnreadableText(f"line {number} {problem}") from None
 
     def _open_decoder(self, start: bytes) -> None:
         if start.startswith(MARKS) or (self._is_text and not self._is_given):
@@ -173,10 +174,16 @@ def decode(content: bytes) -> str:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
         number = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
-        raise UnreadableText(f"line {number} is not UTF-8 text: save the file as UTF-8") from None
+        raise _not_utf8(number) from None
+    if "\0" in text:  # as in UTF-16 without a mark, which can be valid UTF-8
+        raise _not_utf8(text.partition("\0")[0].count("\n") + 1)
 
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     return text if not text or text.endswith("\n") else text + "\n"
+
+
+def _not_utf8(line_number: int) -> UnreadableText:
+    return UnreadableText(f"line {line_number} is not UTF-8 text: save the file as UTF-8")
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
