@@ -56,7 +56,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     >>> async with Producer("localhost:9092") as producer:
     ...     sent = await producer.send("jobs", b"resize")
-    >>> async with ShareConsumer("localhost:9092", "jobs", group="workers") as consumer:
+    >>> async with ShareConsumer("localhost:9092", "jobs", group="workers", auto_offset_reset="earliest") as consumer:
     ...     async for job in consumer:
     ...         print(job.value, job.delivery_count)
     ...         consumer.accept(job)
