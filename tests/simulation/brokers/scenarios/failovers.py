@@ -185,7 +185,7 @@ def a_crash_damages_one_log_and_shortens_another(scene: Scene) -> None:
         scene.produce()
     victim.kill()
     other.kill()
-    scene.damage.put_back(victim, TOPICS, older)
+    scene.damage.put_back(victim, TOPICS, older, lambda path: not path.endswith(PROGRESS_FILE))  # so it goes unnoticed
     scene.damage.remove(victim, scene.open_log(scene.where))
     scene.restart(victim)
     scene.until(lambda: not scene.checks.image.is_live(other.node_id))
