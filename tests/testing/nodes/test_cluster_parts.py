@@ -19,9 +19,9 @@ class StandIn:
 
     def __init__(self, node_id, voters=(1, 2, 3), applied_index=1):
         members = [Part(node_id=each, host="h", port=each) for each in voters]
-        core = Part(configuration=Part(voters=set(voters), members=members))
+        log = Part(configuration=Part(voters=set(voters), members=members))
         self.node = self.last_node = Part(
-            image=Part(applied_index=applied_index), log=Part(core=core), lifecycle=Part(is_serving=True)
+            image=Part(applied_index=applied_index), log=log, lifecycle=Part(is_serving=True)
         )
         self.node_id, self.used_ids = node_id, {node_id}
         self.addresses = {"internal.listen": f"h:{node_id}"}
