@@ -212,21 +212,23 @@ async def test_a_node_names_what_an_older_topics_folder_lacks_and_goes_on(tmp_pa
     assert "t-0 lacks records of offsets 2 to 3" in caplog.text
 
 
-async def test_a_follower_refuses_a_backup_without_its_replica(tmp_path):
+async def test_a_follower_refuses_a_backup_without_any_one_of_its_replicas(tmp_path):
     async with three_nodes(tmp_path) as nodes:
-        async with await Wire.to(nodes[0]) as wire:
-            topic = CreatableTopic(name="t", num_partitions=1, replication_factor=3)
-            await wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7)
-        await put(nodes, "t", b"a", b"b")
-        follower = next(node for node in nodes if node is not leading(nodes, "t"))
-        await until(lambda: read_log_ends(follower.files, follower.store.folder))
-        backup = copy_as_documented(Path(follower.store.folder), tmp_path / "backup")
+        for name in "tu":
+            async with await Wire.to(nodes[0]) as wire:
+                topic = CreatableTopic(name=name, num_partitions=1, replication_factor=3)
+                await wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7)
+            await put(nodes, name, b"a", b"b")
+        follower = next(node for node in nodes if node not in (leading(nodes, "t"), leading(nodes, "u")))
+        await until(lambda: len(read_log_ends(follower.files, follower.store.folder)) == 2)
+        backups = [copy_as_documented(Path(follower.store.folder), tmp_path / name) for name in "tu"]
 
-    shutil.rmtree(folder_of_t(backup))
-    for journal in backup.glob("topics/journal-*"):
-        journal.unlink()
-    with pytest.raises(IncompleteBackup, match=r"replica in topics/\w+-0 lacks records of offsets 0 to 1"):
-        await running_node(backup).__aenter__()
+    for lost, backup in enumerate(backups):
+        shutil.rmtree(sorted(backup.glob("topics/*/topic"))[lost].parent)
+        for journal in backup.glob("topics/journal-*"):
+            journal.unlink()
+        with pytest.raises(IncompleteBackup, match=r"replica in topics/\w+-0 lacks records of offsets 0 to 1"):
+            await running_node(backup).__aenter__()
 
 
 async def test_a_held_back_node_notes_no_ends_and_still_misses_a_sealed_segment(tmp_path):

@@ -264,3 +264,17 @@ def test_no_flipped_bit_gives_a_folder_another_identity(tmp_path: Path) -> None:
         with suppress(FolderFormatError):
             assert folder.open(None, None) == identity
         folder.close()
+
+
+def test_all_of_an_identity_outlasts_a_restart(tmp_path: Path) -> None:
+    identity = NodeIdentity(
+        4, CLUSTER_ID, True, True, replaces=(2, 17), given_node_id=2, restored_from="s3://b/c", lost_nodes=(2, 3)
+    )
+    for is_first in (True, False):
+        folder = DataFolder(str(tmp_path), OsFiles())
+        found = folder.open(None, None, may_found=False)
+        if is_first:
+            folder.keep(identity)
+        folder.close()
+
+    assert found == identity

@@ -82,13 +82,16 @@ async def test_a_bad_sector_is_served_from_another_replica_and_written_again(
         assert nodes[2].disk.fault is None
 
 
+@pytest.mark.parametrize("is_sealed", [False, True])
 async def test_an_only_replica_is_named_in_the_log_and_nothing_of_it_is_skipped(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_sealed: bool
 ) -> None:
     async with replicated_topic(tmp_path, 1) as nodes:
         await nodes.create(1)
         for _ in range(3):
             await nodes.put(VALUE)
+        if is_sealed:
+            await roll(list(nodes.values()), "t", 1)
         sector = BadSector(monkeypatch, nodes.log_path(1), 150_000)
         async with asyncio.timeout(PATIENCE_S):
             while f"{nodes.log_path(1)} can't be read" not in caplog.text:
