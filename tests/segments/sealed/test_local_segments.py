@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
@@ -44,13 +45,20 @@ async def test_a_batch_with_a_damaged_header_is_not_sent(tmp_path: Path) -> None
     await store.stop()
 
 
+@pytest.mark.parametrize("is_retry", [False, True])
 @pytest.mark.parametrize("seed", range(4))
-async def test_the_producers_of_an_accepted_offer_survive_a_power_cut(tmp_path: Path, seed: int) -> None:
+async def test_the_producers_of_an_accepted_offer_survive_a_power_cut(
+    tmp_path: Path, seed: int, is_retry: bool
+) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)
-    await store.accept_offer(
-        "t", TOPIC_ID, 0, 2, 10, encode_snapshot([ProducerSnapshot(7, 0, 0, (ProducerBatch(0, 9, 0, 10, 0),))])
-    )
+    offer = "t", TOPIC_ID, 0, 2, 10, encode_snapshot([ProducerSnapshot(7, 0, 0, (ProducerBatch(0, 9, 0, 10, 0),))])
+    if is_retry:
+        disk.fail("pwrite", errno.ENOSPC, path=".producers")
+        with pytest.raises(OSError, match="No space"):
+            await store.accept_offer(*offer)
+
+    await store.accept_offer(*offer)
     disk.power_off()
     await store.stop()
     disk.power_on()
