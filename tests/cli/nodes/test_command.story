@@ -128,6 +128,7 @@ $ node remove 1
 ~ 0 s: DescribeCluster [3]
 ! Warning: with 2 nodes left, 2 topics will have fewer replicas than asked for (t and 1 more). Writes are then acknowledged by the replicas that remain, even below min.insync.replicas.
 ! Cluster: 127.0.0.1:19091
+! Remove node 3 anyway? [y/N]: ^D
 = exit 130
 >>> cluster(copies=short)
 $ node remove 3

@@ -116,8 +116,11 @@ class Stage:
 
     def _answer(self, prompt: str) -> str:
         """Echo the answer to a question, as a terminal does."""
-        answer = input()
-        self.screen.add(ERRORS, f"{prompt}{answer}\n".encode())
+        answer = "^D"  # if the input has ended
+        try:
+            answer = input()
+        finally:
+            self.screen.add(ERRORS, f"{prompt}{answer}\n".encode())
         return answer
 
     async def _close(self) -> None:
