@@ -111,6 +111,7 @@ async def test_a_listeners_own_key_takes_the_nodes_password_unless_it_has_its_ow
             assert served == ssl.PEM_cert_to_DER_cert(locked.certificate.read_text())
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("between_nodes", "protocol"), [(BETWEEN_NODES, "SSL"), ({}, "PLAINTEXT")])
 async def test_a_former_leader_forwards_reads_with_tls_if_the_nodes_use_it(tmp_path, made, between_nodes, protocol):
     given = {"listen": None, "listeners": "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0", "fsync": "never"}
@@ -193,6 +194,7 @@ async def plain_wire(address):
     return Wire(*await asyncio.open_connection(*address))
 
 
+@pytest.mark.medium
 async def test_a_cluster_without_any_plaintext_port_copies_forwards_and_reports(tmp_path, made):
     def node_in(name, **more):
         given = made.settings() | ONE_PORT | {"data.dir": tmp_path / name, "gateway.listen": 0, "fsync": "never"}

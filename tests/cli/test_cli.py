@@ -205,6 +205,7 @@ def test_config_json_includes_the_allowed_values() -> None:
     assert shown["node.id"]["value"] is None
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["serve", "config"])
 @pytest.mark.parametrize(
     ("words", "environment", "code", "told"),

@@ -134,6 +134,7 @@ def test_the_guard_is_quiet_when_ctrl_c_ends_its_parent_during_its_start(capfd):
     assert (guard.returncode, capfd.readouterr().err) == (0, "")
 
 
+@pytest.mark.medium
 def test_the_exit_code_passes_through_after_the_broker_has_died(run, capfd):
     process = run(PRINTS_VARIABLES)
     process.stdout.readline()

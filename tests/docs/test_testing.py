@@ -55,5 +55,6 @@ def test_the_tests_on_the_page_pass_against_apache_kafka(files: Path, tmp_path: 
     assert "7 passed, 9 skipped" in told, told
 
 
+@pytest.mark.medium
 def test_the_script_on_the_page_runs(files: Path) -> None:
     assert run(files, "script.py") == "hello, walrus\n"

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 
+import pytest
 from mutation.targets import TESTS
 
 CHILD = "from walrusmq.runtime.timing.clocks import is_ahead; print(is_ahead(0, 0))"
@@ -45,5 +46,6 @@ def test_a_probe_records_that_a_child_process_has_reached_its_line(tmp_path):
     assert run(tmp_path, "probe") == ["False", "[0, 1] False"]
 
 
+@pytest.mark.medium
 def test_a_probe_reaches_the_test_kits_child(tmp_path):
     assert run(tmp_path, "probe", WITH_KIT) == ["[1]"]

@@ -24,6 +24,7 @@ async def samples(node: Node, path: str = "/metrics/kafka") -> dict[tuple[str, .
     }
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("no_late_reports")
 async def test_markers_are_no_lag_and_an_open_transaction_is_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

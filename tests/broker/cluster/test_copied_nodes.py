@@ -11,6 +11,7 @@ from support.nodes.embedded_clusters import three_nodes
 from walrusmq.broker.cluster.errors import JoinRefused
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("node_id", [1, 2], ids=["the controller", "another node"])
 async def test_a_node_whose_id_is_live_elsewhere_exits_and_changes_nothing(tmp_path, node_id):
     async with three_nodes(tmp_path) as nodes:

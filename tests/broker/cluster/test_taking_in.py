@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
 from support.nodes.embedded_clusters import members, others, three_nodes
 from support.waiting import PATIENCE_S
 
@@ -46,6 +47,7 @@ async def test_an_unusable_address_is_rejected(tmp_path: Path) -> None:
         assert address_in_log(one, 3) == three.internal_address
 
 
+@pytest.mark.medium
 async def test_nodes_that_join_at_the_same_time_get_different_ids(tmp_path: Path) -> None:
     async def join(controller: Node, port: int) -> int:
         """Retry until the controller admits a node with this port."""

@@ -126,6 +126,7 @@ async def test_a_segment_whose_epoch_was_renumbered_is_not_merged(tmp_path):
         assert await merge(nodes) == [(1, 0, 1), (2, 1, 2), (5, 2, 5), (6, 5, 6)]
 
 
+@pytest.mark.medium
 async def test_a_merge_costs_no_piece_a_replica_that_the_last_piece_lacks(tmp_path, monkeypatch):
     async with replicated_topic(tmp_path, 3, **BY_HAND) as nodes:
         await nodes.create(1, 2, 3, cleanup_policy="compact")
@@ -141,6 +142,7 @@ async def test_a_merge_costs_no_piece_a_replica_that_the_last_piece_lacks(tmp_pa
         assert [len(each.holders) for each in nodes.partition().sealed] == [3, 3, 3, 2, 3]
 
 
+@pytest.mark.medium
 async def test_a_merge_is_refused_if_a_piece_has_changed_and_no_replica_is_left_over(tmp_path, monkeypatch):
     async with replicated_topic(tmp_path, 3, **BY_HAND) as nodes:
         await nodes.create(1, 2, 3, cleanup_policy="compact")

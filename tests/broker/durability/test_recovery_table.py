@@ -280,6 +280,7 @@ async def test_a_single_node_does_not_start_with_a_metadata_log_that_has_lost_en
         await Node(settings(single.folder), files=single.disk).start()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("node_id", "loss"), [*((2, loss) for loss in METADATA_LOSSES), (1, "damaged"), (1, "gone")])
 async def test_a_member_gets_lost_metadata_from_the_others_and_keeps_its_id_and_records(
     tmp_path, caplog, node_id, loss
@@ -305,6 +306,7 @@ async def test_a_member_gets_lost_metadata_from_the_others_and_keeps_its_id_and_
 # Replicas
 
 
+@pytest.mark.medium
 async def test_a_damaged_journal_is_a_known_loss_in_a_cluster(tmp_path):
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1, partitions=2)

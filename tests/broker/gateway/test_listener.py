@@ -286,6 +286,7 @@ async def test_odd_requests_are_answered_even_while_a_node_is_down(tmp_path: Pat
         await until(lambda: gateway(nodes[0]).memory.used_bytes == 0)
 
 
+@pytest.mark.medium
 async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(tmp_path: Path, monkeypatch) -> None:
     # as if its machine had gone silent: it counts as live until its lease ends, so the gateway dials its address
     monkeypatch.setattr(Transport, "is_gone", AsyncMock(return_value=False))

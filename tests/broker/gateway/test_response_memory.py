@@ -94,6 +94,7 @@ async def read_all_late(nodes, wires):
     assert min(await asyncio.gather(*map(read_size, wires))) > len(VALUE)
 
 
+@pytest.mark.medium
 async def test_fetches_wait_for_memory_and_each_gets_a_batch(nodes, wires):
     with memory_near_the_limit():
         for wire in wires:

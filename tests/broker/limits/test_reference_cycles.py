@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
 from support.nodes.embedded import Wire, create_topic, fetch
 from support.nodes.embedded_clusters import leading, put, roll, three_nodes
 from support.waiting import until
@@ -37,6 +38,7 @@ async def use_and_delete_a_topic(nodes: Sequence[Node]) -> None:
     await until(lambda: not any(node.listener.connections or node.partitions.batch_forwarder._queues for node in nodes))
 
 
+@pytest.mark.medium
 async def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) -> None:
     async def scenario() -> Counter[str]:
         async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:

@@ -67,6 +67,7 @@ async def put_whole_records(wire: Wire, records: Iterable[tuple[Any, ...]], part
     await put_batch(wire, batch, partition=partition)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("reading_s", [0, 600])
 async def test_paging_in_either_direction_shows_each_record_once(
     tmp_path: Path, chance: Random, monkeypatch: pytest.MonkeyPatch, reading_s: int
@@ -192,6 +193,7 @@ async def test_only_committed_records_are_shown(tmp_path: Path) -> None:
         assert texts(await browse(node, offset=150)) == ["second"]
 
 
+@pytest.mark.medium
 async def test_records_on_other_nodes_are_shown_and_those_on_a_dead_one_are_named(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
         await create(nodes)

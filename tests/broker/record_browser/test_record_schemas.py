@@ -167,6 +167,7 @@ async def test_the_clusters_own_registry_is_asked_with_the_viewers_rights(tmp_pa
         assert (subject["subject"], subject["shown"]["id"]) == ("t-value", own)
 
 
+@pytest.mark.medium
 def test_the_page_alone_imports_nothing_of_the_registry():
     code = "import sys, walrusmq.broker.overview.pages; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()

@@ -108,6 +108,7 @@ def test_it_is_off_unless_asked_for():
     assert Settings.load({"schema.registry.listen": "9000"}).schema_registry
 
 
+@pytest.mark.medium
 def test_a_node_without_it_imports_none_of_it():
     program = (
         "import sys; from walrusmq.testing.nodes.local_broker import LocalBroker\n"

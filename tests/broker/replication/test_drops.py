@@ -185,6 +185,7 @@ async def test_more_drops_than_fit_into_a_command_are_all_proposed(tmp_path: Pat
         await until(lambda: nodes[1].metrics.follower_drops == 3)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_stopped", [False, True])
 async def test_a_drop_raises_the_high_watermark_unless_the_segment_is_stopped(tmp_path: Path, is_stopped: bool) -> None:
     async with replicated_topic(tmp_path) as nodes:

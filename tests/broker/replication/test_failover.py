@@ -174,6 +174,7 @@ async def test_an_unclean_election_goes_on_without_reusing_offsets(
         assert "t-0 may have lost records from offset 0 on" in caplog.text
 
 
+@pytest.mark.medium
 async def test_after_a_gap_a_producer_may_repeat_what_is_left_and_skip_what_is_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -203,6 +204,7 @@ async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path:
         assert await nodes.put(b"second", producer=Producer(7, 0, 0)) == 1
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("unsliced")
 async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without_files(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:
@@ -217,6 +219,7 @@ async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without
         assert not list(tmp_path.glob("*/topics/*/*.log"))  # noqa: ASYNC240
 
 
+@pytest.mark.medium
 async def test_a_member_whose_replica_is_gone_doesnt_say_that_records_are_lost(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -243,6 +246,7 @@ async def test_a_follower_stops_as_it_applies_the_fence_before_anybody_asks_it(t
         assert dict(seen)[EndSession]
 
 
+@pytest.mark.medium
 async def test_one_restarted_member_seals_nothing_and_the_way_out_is_named(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -314,6 +318,7 @@ async def test_a_longer_replica_waits_for_room_to_be_set_aside_unless_its_segmen
         assert (tmp_path / "2" / name).read_bytes() == whole
 
 
+@pytest.mark.medium
 async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_the_failover(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
@@ -329,6 +334,7 @@ async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_th
         assert await nodes.read() == {0: b"first"}
 
 
+@pytest.mark.medium
 async def test_members_that_have_lost_their_producer_state_get_it_from_another(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
@@ -346,6 +352,7 @@ async def test_members_that_have_lost_their_producer_state_get_it_from_another(t
         assert await nodes.put(b"first", producer=Producer(7, 0, 0)) == 0
 
 
+@pytest.mark.medium
 async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted_since(tmp_path: Path) -> None:
     async with replicated_topic(tmp_path, log_cleaner_backoff_ms=50, log_segment_delete_delay_ms=0) as nodes:
         await nodes.create(2, 3, 1, cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
@@ -372,6 +379,7 @@ async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted
         assert not nodes[3].store.names_set_aside()
 
 
+@pytest.mark.medium
 async def test_nodes_that_were_all_moved_log_one_warning_and_no_loss(tmp_path: Path, caplog) -> None:
     async with replicated_topic(tmp_path) as nodes:
         await nodes.create(1, 2, 3)

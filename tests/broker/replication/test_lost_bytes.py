@@ -15,6 +15,7 @@ from support.waiting import PATIENCE_S, until
 from support.wire.reading import found_in, only_partition
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("value_bytes", [1000, 100_000])
 @pytest.mark.parametrize(("assigned", "offsets"), [((2, 3, 1), [0, 1, 2]), ((2,), [0])])
 async def test_a_consumer_gets_what_is_left_of_a_log_that_was_cut_short(

@@ -32,6 +32,7 @@ async def start_once(folder, given):
         pass
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("kept", "lost", "way_off"),
     [

@@ -156,6 +156,7 @@ async def test_a_refusal_for_a_key_usage_names_that_cause(tmp_path, made, caplog
     assert ("That of the CA 'CN=" in caplog.text) == (marked == "ca")
 
 
+@pytest.mark.medium
 async def test_a_crowd_gets_in_although_its_handshakes_take_longer_than_the_timeout(tmp_path, made, monkeypatch):
     """Each reply to a ClientHello moves the clock, as a signature does on a node with little CPU."""
     loop = asyncio.get_running_loop()

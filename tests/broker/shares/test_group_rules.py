@@ -131,6 +131,7 @@ async def give_up_all(servers, topic="jobs", **login):
         await consumer.process(handle, idle_timeout_ms=5000)
 
 
+@pytest.mark.medium
 @pytest.mark.traceback
 @pytest.mark.parametrize(
     ("configs", "expected"), [({}, [b"a", b"b"]), ({COPIES: "false"}, [None, None]), ({DEAD_LETTERS: ""}, None)]

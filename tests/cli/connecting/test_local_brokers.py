@@ -99,6 +99,7 @@ def test_a_broker_ignores_the_bootstrap_variable() -> None:
     assert Settings.load({}, {BOOTSTRAP_VARIABLE: "elsewhere:9092"}).sources == {}
 
 
+@pytest.mark.medium
 def test_a_broker_is_found_as_soon_as_its_ready_file_appears(tmp_path: Path) -> None:
     address = free_address()
     command = [sys.executable, "-c", FIND_WHEN_READY, address]

@@ -111,6 +111,7 @@ def test_starting_a_running_cluster_again_is_an_error(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.medium
 def test_the_command_fails_with_the_cause_when_its_only_node_dies(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1") as (process, facts):
         subprocess.run(["kill", "-KILL", str(facts[0]["pid"])], check=True)

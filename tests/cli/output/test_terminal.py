@@ -39,6 +39,7 @@ def test_each_stream_is_escaped_for_its_own_destination(at_terminal: str, capsys
     assert list(lines.values()) == ["a\u200b\\n"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("words", [["config"], ["--help"], ["serve", "--help"], ["nodes", "--help"]])
 def test_a_command_exits_quietly_on_a_broken_pipe(words: list[str]) -> None:
     reading, writing = os.pipe()

@@ -310,6 +310,7 @@ def test_control_characters_are_escaped_on_a_terminal(line: Callable[[Record], b
     assert click.unstyle(shown).isprintable()
 
 
+@pytest.mark.medium
 def test_long_input_shows_its_progress_on_a_terminal(broker: Broker) -> None:
     screen, terminal = os.openpty()
     at_once = "import walrusmq.cli.output.progress as bar, walrusmq.cli as cli; bar.BAR_AFTER_S = 0; exit(cli.main())"

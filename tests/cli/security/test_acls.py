@@ -130,6 +130,7 @@ def test_a_reset_of_the_test_broker_removes_quotas(guarded: Broker) -> None:
         assert admin.list_quotas() == []
 
 
+@pytest.mark.medium
 async def test_the_doctor_finds_a_node_without_an_authorizer(tmp_path) -> None:
     secret = {"cluster_secret": "the same on both nodes"}
     async with running_node(tmp_path / "one", authorizer="standard", super_users="User:ANONYMOUS", **secret) as one:

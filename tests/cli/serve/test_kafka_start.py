@@ -92,6 +92,7 @@ def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
     assert "secret" not in str(refusal.value)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "line",
     [

@@ -73,6 +73,7 @@ def test_a_terminal_gets_short_coloured_lines_with_control_characters_escaped(mo
     assert "\x1b" not in TerminalFormatter().format(record("left"))
 
 
+@pytest.mark.medium
 def test_a_node_logs_only_json_and_slow_requests_only_on_demand(tmp_path: Path) -> None:
     broker = BrokerProcess(tmp_path, {"log.format": "json"}, installed_command()).start()
     try:

@@ -105,6 +105,7 @@ async def test_a_shard_that_no_node_has_listed_is_asked_for_again(
         assert (await admin.list_groups()).keys() == {*GROUPS}
 
 
+@pytest.mark.medium
 async def test_the_metrics_have_what_moves_during_a_scrape(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_activity, "RETRY_PAUSES_S", [0.01] * 3000)
     monkeypatch.setattr("walrusmq.broker.activity.own_activity.LONG_TRANSACTION_MS", -60_000)

@@ -156,6 +156,7 @@ async def test_a_recreated_topic_is_read_from_the_start(bootstrap: str, topic: s
         assert (await consumer.getone()).offset == 0
 
 
+@pytest.mark.medium
 async def test_a_broker_without_codecs_still_serves_compressed_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
