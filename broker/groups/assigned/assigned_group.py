@@ -37,10 +37,12 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.timing.time_slicer import Steps
 
 #: The heartbeat interval after a change. In a stable group, the interval keeps doubling up to the configured value.
-QUICK_INTERVAL_MS = 100
+#: It must stay well above 100 ms. That long after getting a partition without an offset, librdkafka asks where to
+#: start. If a rebalance interrupts that request, it later applies ``auto.offset.reset``, even to a revoked partition.
+QUICK_INTERVAL_MS = 150
 #: In a larger group than this, the quick interval grows with the square of the size: more members change at once, and
-#: more are affected. At 50 members, it reaches Kafka's 5 s.
-SMALL_GROUP_MEMBERS = 7
+#: more are affected. At 47 members, it reaches Kafka's 5 s.
+SMALL_GROUP_MEMBERS = 8
 #: librdkafka uses the interval as the heartbeat's timeout. So it is at least this many times the node's present delay.
 DELAYS_PER_INTERVAL = 4
 #: A round spends this many steps on a new target, well under 100 ms. Any further computation runs in the background,

@@ -56,15 +56,22 @@ def test_the_interval_is_short_after_a_change_and_doubles_to_the_configured_one(
     for _ in range(9):
         intervals.append(member.beat().heartbeat_interval_ms)
         world.wait(intervals[-1])
-    assert intervals == [100, 100, 200, 400, 800, 1600, 3200, 5000, 5000]
-    assert Consumer(world, TOPIC).beat().heartbeat_interval_ms == 100
+    assert intervals == [150, 150, 300, 600, 1200, 2400, 4800, 5000, 5000]
+    assert Consumer(world, TOPIC).beat().heartbeat_interval_ms == 150
     assert world.rebalances == 1
+
+
+def test_no_member_is_asked_back_while_librdkafka_looks_up_where_to_start():
+    """It does that 100 ms after it gets a partition. After a rebalance then, it reads another member's records."""
+    world = World(4)
+    intervals = [Consumer(world, TOPIC).beat().heartbeat_interval_ms for _ in range(10)]
+    assert min(intervals) >= 150
 
 
 def test_the_interval_is_longer_in_a_large_group():
     world = World(4)
     intervals = [Consumer(world, TOPIC).beat().heartbeat_interval_ms for _ in range(50)]
-    assert (intervals[6], intervals[20], intervals[49]) == (100, 900, 5000)
+    assert (intervals[7], intervals[23], intervals[46]) == (150, 1350, 5000)
 
 
 def test_the_interval_is_longer_on_a_busy_node():
