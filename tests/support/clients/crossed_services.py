@@ -72,6 +72,7 @@ class Service:
         self._last_rows = last_rows
         self._bad = bad
         self._lock = threading.Lock()
+        self._has_stopped = False
 
         kind = Consumer if case.form == "asyncio" else blocking.Consumer
         deserializer = self._deserialize if case.trouble == "unreadable" else None
@@ -118,16 +119,18 @@ class Service:
         """Return whether to leave the loop."""
         records = records if isinstance(records, list) else [records]
         with self._lock:
-            self.late_rows += len(records) if self.stopped_at else 0
+            self.late_rows += len(records) if self._has_stopped else 0
             is_last = not self.stopped_at and len(self.rows) + len(records) >= self._last_rows
             if is_last and self.case.stop in ("break", "own_stop", "crash"):
                 self.stopped_at = time.monotonic()
+                self._has_stopped = self.case.stop != "own_stop"
                 if self.case.stop == "crash":
                     raise Crash
             self.rows.update(map(number_of, records))
 
         if is_last and self.case.stop == "own_stop":
             self.consumer.stop_processing()
+            self._has_stopped = True  # only now: other handlers go on while this thread waits for the CPU
         return is_last and self.case.stop == "break"
 
     def _handle(self, record):
