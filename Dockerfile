@@ -1,6 +1,6 @@
 # One node of WalrusMQ: `docker build -t walrusmq .`, then `docker run -p 127.0.0.1:9092:9092 walrusmq`.
 # See docs/guides/containers.md.
-ARG PYTHON_IMAGE=python:3.13-slim
+ARG PYTHON_IMAGE=python:3.14-slim
 
 FROM ${PYTHON_IMAGE} AS build
 ENV PIP_PYTHON=/opt/walrusmq/bin/python PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1

@@ -5,13 +5,10 @@ unset PYTHONDONTWRITEBYTECODE
 # The command in the README's first screen.
 test_command=$(grep -m 1 -x './run-tests' README.md) || { echo "README.md has no test command" >&2; exit 1; }
 
-# The tests run on the system's own Python, as most users' nodes do. On Debian 12, that is 3.11.2.
-is_new_enough() {
-  "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
-}
-system_python=/usr/bin/python3
-is_new_enough "$system_python" || system_python=python3
-is_new_enough "$system_python" || { echo "Python 3.11 or later is needed" >&2; exit 1; }
+# The tests run on the Python that ./run-tests would choose.
+root=$PWD
+. scripts/environment.sh
+find_python
 
 # The tools, and the files of most tests, are kept in memory if there is room. Syncing and deleting so many files can stall a shared
 # disk for minutes. The nodes in containers, on Kubernetes and on imitated systems use the real disk.
@@ -107,7 +104,7 @@ install_programs_and_docker() {
 install_test_environment() {
   # An existing .venv is kept.
   if [ ! -e .venv ]; then
-    "$system_python" -m venv .venv
+    "$python" -m venv .venv
     .venv/bin/python -m pip install -q uv
     preinstall .venv --extra test -c tests/constraints.txt
   fi
@@ -138,4 +135,4 @@ test_on_kubernetes() {
   return "$status"
 }
 
-"$system_python" -c 'import ensurepip' 2>/dev/null || from_debian python3-venv python3-pip
+"$python" -c 'import ensurepip' 2>/dev/null || from_debian python3-venv python3-pip

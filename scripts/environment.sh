@@ -22,7 +22,7 @@ find_python() {
     done
   done
   fail "WalrusMQ needs Python 3.11 or later. This machine has $(python3 --version 2>/dev/null || echo 'no python3').
-Get one with \`brew install python@3.13\` on a Mac, with \`uv python install 3.13\`, or from python.org/downloads."
+Get one with \`brew install python@3.14\` on a Mac, with \`uv python install 3.14\`, or from python.org/downloads."
 }
 
 has_pip() {

@@ -17,6 +17,9 @@ jobs:
       - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the upgrade tests build earlier releases
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo -E env "PATH=$PATH" .ci/run ${{ matrix.part }}
 
@@ -50,6 +53,6 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: ${{ matrix.command }}
         shell: bash

@@ -15,7 +15,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: python -m pip install -c tests/constraints.txt build '.[dev]'
       - name: Check that the tag names this version
         run: test "walrusmq ${GITHUB_REF_NAME#v}" = "$(walrusmq --version)"

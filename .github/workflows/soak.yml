@@ -16,7 +16,7 @@ jobs:
           fetch-depth: 0 # the upgrade tests build earlier releases
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
       # Root installs programs and creates network namespaces. Kubernetes is skipped, because these runners lack cgroup v1.
       - run: sudo -E env "PATH=$PATH" .ci/soak --allow-skips

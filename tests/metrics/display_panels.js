@@ -4,7 +4,6 @@ const assert = require("node:assert")
 const fs = require("node:fs")
 const grafana = require("@grafana/data")
 
-globalThis.navigator ??= { languages: ["en"] }  // Node.js 20 has none
 
 const theme = grafana.createTheme()
 const UNITS = grafana.getValueFormatterIndex()

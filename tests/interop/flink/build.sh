@@ -4,6 +4,6 @@ set -eu
 cd "$(dirname "$0")"
 
 mvn -q -B -DincludeScope=runtime -DoutputDirectory="$1/libs" dependency:copy-dependencies >&2 || exit 3
-javac -cp "$1/libs/*" -d "$1" Copy.java
+javac --release 25 -cp "$1/libs/*" -d "$1" Copy.java
 printf '#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx768m -Dorg.slf4j.simpleLogger.defaultLogLevel=warn -cp "%s/libs/*:%s" "$@"\n' "$1" "$1" >"$1/java"
 chmod +x "$1/java"

@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 build() {
     series=$1 home=$3/java-$1.d
     mvn -q -B -Dkafka.version="$2" -DincludeScope=runtime -DoutputDirectory="$home/libs" dependency:copy-dependencies >&2 || exit 3
-    javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$home/libs/*" -d "$home/classes" src/*.java "src/$series"/*.java
+    javac --release 25 -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$home/libs/*" -d "$home/classes" src/*.java "src/$series"/*.java
     jar cf "$home/libs/compat.jar" -C "$home/classes" .
     printf '#!/bin/sh\nexec "%s/run.sh" "%s" "$@"\n' "$PWD" "$home" >"$3/java-$series"
     chmod +x "$3/java-$series"

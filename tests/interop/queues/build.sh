@@ -4,7 +4,7 @@ set -eu
 cd "$(dirname "$0")"
 
 mvn -q -B -f ../java/pom.xml -Dkafka.version=4.4.0 -DincludeScope=runtime -DoutputDirectory="$1/libs" dependency:copy-dependencies >&2 || exit 3
-javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$1/libs/*" -d "$1/classes" src/*.java
+javac --release 25 -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$1/libs/*" -d "$1/classes" src/*.java
 printf '#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m -cp "%s/libs/*:%s/classes" Worker "$@"\n' "$1" "$1" >"$1/java"
 chmod +x "$1/java"
 

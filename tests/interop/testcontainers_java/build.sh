@@ -3,6 +3,6 @@
 set -eu
 cd "$(dirname "$0")"
 mvn -q -B -DincludeScope=runtime -DoutputDirectory="$1/libs" dependency:copy-dependencies >&2 || exit 3
-javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$1/libs/*" -d "$1/classes" RoundTrip.java
+javac --release 25 -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$1/libs/*" -d "$1/classes" RoundTrip.java
 printf '#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "%s/libs/*:%s/classes" RoundTrip "$@"\n' "$1" "$1" >"$1/round-trip"
 chmod +x "$1/round-trip"
