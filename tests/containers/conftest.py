@@ -78,7 +78,7 @@ def image(engine: docker.DockerClient, base_image: str) -> str:
 
 @pytest.fixture(scope="session")
 def earlier_image(engine: docker.DockerClient, base_image: str) -> str:
-    """The image of the last release."""
+    """The image of the last release, on today's base image."""
     if shutil.which("git") is None or not (SOURCES / ".git").exists():
         pytest.skip("needs a Git clone")
 
@@ -88,7 +88,8 @@ def earlier_image(engine: docker.DockerClient, base_image: str) -> str:
         pytest.skip(f"needs the commit {commit}: run `git fetch --unshallow`")
 
     sources = io.BytesIO(archive.stdout)
-    return _build(engine, fileobj=sources, custom_context=True, tag="walrusmq:earlier")
+    arguments = {"PYTHON_IMAGE": base_image}
+    return _build(engine, fileobj=sources, custom_context=True, buildargs=arguments, tag="walrusmq:earlier")
 
 
 @pytest.fixture(scope="session")
