@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -105,10 +104,10 @@ def check_client(interpreter: str, program: str, broker: BrokerProcess, topic: s
     assert consume(broker.bootstrap, topic, RECORDS) == [Received(*each) for each in enumerate(SENT)]
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 12), reason="kafka-python 2.0.2 can't be imported on Python 3.12 and later")
 @pytest.mark.usefixtures("rolls_over")
 def test_kafka_python_from_2020(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
-    interpreter = old_environment(tmp_path / "venv", sys.executable, "kafka-python==2.0.2")
+    python = find_python("3.11")  # the newest that can import it
+    interpreter = old_environment(tmp_path / "venv", python, "kafka-python==2.0.2")
     check_client(interpreter, KAFKA_PYTHON, broker, topic)
 
 
@@ -120,7 +119,7 @@ def test_librdkafka_from_2021(broker: BrokerProcess, topic: str, tmp_path: Path)
     check_client(interpreter, LIBRDKAFKA, broker, topic)
 
 
-def test_the_oldest_librdkafka_for_this_python(broker: BrokerProcess, topic: str, tmp_path: Path, request) -> None:
-    interpreter = old_environment(tmp_path / "venv", sys.executable, "confluent-kafka<=2.6")
-    request.getfixturevalue("rolls_over")  # only now, since a Python without such a wheel skips the test
+def test_librdkafka_from_2024(broker: BrokerProcess, topic: str, tmp_path: Path, request) -> None:
+    interpreter = old_environment(tmp_path / "venv", find_python("3.11"), "confluent-kafka==2.6.0")
+    request.getfixturevalue("rolls_over")  # only now, since a machine without that Python skips the test
     check_client(interpreter, LIBRDKAFKA, broker, topic)
