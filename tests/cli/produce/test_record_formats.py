@@ -265,6 +265,30 @@ def test_a_dump_is_read_by_its_name_and_other_names_get_a_warning(run) -> None:
     assert run("consume names --max 2").out == "dump\n-\n"
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+@pytest.mark.parametrize("format_", ["lines", "csv"])
+@pytest.mark.parametrize("name", ["Ann", "Zoë", "Łukasz", "“hi”", "привет", "名前", "一般", "Āda", "👩\u200d🔧"])
+def test_text_without_a_byte_order_mark_is_read_right_or_its_encoding_is_named(name, format_, encoding) -> None:
+    text = f"{name},id\r\nAnna,1\r\n"
+    expected = parse(text.encode(), Syntax("t", format=format_))
+    assert parse(text.encode(encoding), Syntax("t", format=format_, encoding=encoding)) == expected
+
+    said = []
+    reader = RecordReader(Syntax("t", format=format_), said.append)
+    try:
+        found = [sent for chunk in (text.encode(encoding), b"") for _, sent in reader.feed(chunk)]
+    except BadInput as error:
+        found, said = None, [str(error)]
+    assert found == expected or f"--encoding {encoding}" in "".join(said)
+
+
+@pytest.mark.parametrize("data", [b"\0\0\0\0\1\2a\n" * 9, b"\0\0\0\0\1a\n" * 9, b"a\0b\nc\0d\n", b"tea\0milk\0"])
+def test_binary_lines_get_no_advice_on_encodings(data) -> None:
+    said = []
+    list(RecordReader(Syntax("t"), said.append).feed(data))
+    assert said == []
+
+
 def test_a_bad_file_stores_nothing(run, walrus, monkeypatch) -> None:
     with Admin(walrus.bootstrap_servers) as admin:
         admin.create_topic("orders", configs={"max.message.bytes": "2000"})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import codecs
 
 from walrusmq.runtime.text.saved_text import MARKS, UnreadableText
 
@@ -20,6 +20,7 @@ PACKINGS = {
 """By their first bytes."""
 TAR_MARKS = (b"ustar\x00", b"ustar  \x00")
 TAR_MARK_AT = 257
+WIDE_ENCODINGS = ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
 
 
 def refuse_packed(start: bytes) -> None:
@@ -32,10 +33,18 @@ def refuse_packed(start: bytes) -> None:
 
 
 def unmarked_encoding(start: bytes) -> str | None:
-    """UTF-16 or UTF-32, if lines without a byte order mark look so. They could also be binary."""
-    encoding = json.detect_encoding(start)
-    if encoding == "utf-8" or start.startswith(MARKS):
+    """UTF-16 or UTF-32, if lines without a byte order mark look so. They could also be binary, so it is only advice."""
+    if b"\0" not in start or start.startswith(MARKS):
         return None
+    return next((encoding for encoding in WIDE_ENCODINGS if _reads_as_text(start, encoding)), None)
 
-    text = start.decode(encoding, "replace")
-    return encoding if "\n" in text or (text.isascii() and text.isprintable()) else None
+
+def _reads_as_text(start: bytes, encoding: str) -> bool:
+    try:
+        text = codecs.getincrementaldecoder(encoding)().decode(start)  # the last character may be cut off
+    except UnicodeDecodeError:
+        return False
+
+    if "\n" in text:
+        return "\0" not in text
+    return bool(text) and text.isascii() and text.isprintable()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -95,8 +96,13 @@ class RecordReader:
 
     def _check_first_chunk(self, chunk: bytes) -> None:
         refuse_packed(chunk)
-        if not (self._is_text or self._syntax.encoding) and (encoding := unmarked_encoding(chunk)):
+        if self._syntax.encoding or not (encoding := unmarked_encoding(chunk)):
+            return
+
+        if not self._is_text:
             self._note(warning(f"the input looks like {encoding}, but is sent as bytes: add --encoding {encoding}"))
+        elif encoding != json.detect_encoding(chunk):  # that looks only at the first two characters
+            raise UnreadableText(f"the input looks like {encoding}: add --encoding {encoding}")
 
     def release(self) -> Iterator[Step]:
         """The input has paused. Yield the rows that needn't be held back any longer. Raises BadInput."""
