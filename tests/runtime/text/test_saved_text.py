@@ -54,6 +54,8 @@ def test_a_typed_line_does_not_wait_for_the_next():
 def test_broken_text_is_reported_with_its_line():
     with pytest.raises(UnreadableText, match=r"line 3 isn't utf-16: .* --encoding"):
         lines_of("a\nb\n\udc00c".encode("utf-16", "surrogatepass"), 100)
+    with pytest.raises(UnreadableText, match=r"line 2 isn't utf-8.* --encoding"):
+        lines_of(b"\xef\xbb\xbfok\ncaf\xe9\n", 100, encoding="utf-8")
     with pytest.raises(UnreadableText, match="line 3 is cut off within a character"):
         lines_of("a\nb\nc".encode("utf-16")[:-1], 100)
     with pytest.raises(UnreadableText, match="line 1 is not UTF-8"):

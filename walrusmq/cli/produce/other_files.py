@@ -16,6 +16,9 @@ PACKINGS = {
     GZIP: "packed with gzip twice: unpack it",
     b"PAR1\x15": "a Parquet file: convert it to JSON lines or CSV",
     b"Obj\x01": "an Avro file: convert it to JSON lines",
+    b"\x89PNG": "a picture",
+    b"\xff\xd8\xff": "a picture",
+    b"%PDF-": "a PDF file",
 }
 """By their first bytes."""
 TAR_MARKS = (b"ustar\x00", b"ustar  \x00")
@@ -24,7 +27,7 @@ WIDE_ENCODINGS = ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
 
 
 def refuse_packed(start: bytes) -> None:
-    """Raise UnreadableText if the input begins as an archive or a spreadsheet does."""
+    """Raise UnreadableText if the input begins as an archive, a spreadsheet or another binary file does."""
     packing = next((name for mark, name in PACKINGS.items() if start.startswith(mark)), None)
     if start.startswith(TAR_MARKS, TAR_MARK_AT):
         packing = "a tar archive: unpack it"

@@ -97,12 +97,10 @@ class LineSplitter:
 
     def _open_decoder(self, start: bytes) -> None:
         if start.startswith(MARKS) or (self._is_text and not self._is_given):
-            self._encoding = _encoding_of(start)
-            is_needed = not self._encoding.startswith("utf-8")
-        else:
-            is_needed = self._is_given
+            self._encoding = _encoding_of(start).removesuffix("-sig")
 
-        self._decoder = codecs.getincrementaldecoder(self._encoding)() if is_needed else None
+        if self._is_given or self._encoding != "utf-8":
+            self._decoder = codecs.getincrementaldecoder(self._encoding)()
 
     def split(self, data: bytes, *, is_last: bool) -> Iterator[list[bytes]]:
         """The second step of `feed`: yield lists of the lines that `as_utf8` has returned. Raises UnreadableText."""
