@@ -86,7 +86,7 @@ def default(setting: Setting) -> str:
 def meaning(text: str, setting: Setting | TopicConfig) -> str:
     """What a setting does, followed by its allowed values unless those are obvious or the text names them."""
     allowed = re.sub(r"^a whole number (from|of) ", "", setting.type.allowed)
-    allowed = re.sub(r" to 2147483647$", " or more", allowed)
+    allowed = re.sub(r" to 2147483647\b", " or more", allowed)
     return text if OBVIOUS_VALUES.fullmatch(allowed) else f"{text} Allowed: {allowed}."
 
 

@@ -49,11 +49,16 @@ SKIPPED = ""
 class OldNodeRunning(DataFolderError, PicklableError):
     """A node of an earlier release runs in a cluster that can't be upgraded node by node."""
 
-    def __init__(self, node_ids: Collection[int]) -> None:
+    def __init__(self, node_ids: Collection[int], newcomer_id: int | None = None) -> None:
+        """``newcomer_id`` is this node's id, if it has only just joined."""
+        if newcomer_id is None:
+            way_out = "To postpone that, start this node with its earlier release"
+        else:
+            way_out = f"Then start this node again, or take its join back with `walrusmq node remove {newcomer_id}`"
         super().__init__(
             f"the cluster is below feature level {LOWEST_LEVEL}, and an earlier release still runs on "
             f"{_in_words(node_ids)}. Stop all nodes, and then start this version on each, without feature.level.max. "
-            "To postpone that, start this node with its earlier release"
+            f"{way_out}"
         )
 
 
@@ -172,7 +177,8 @@ class Gate:
         peers = await self._cluster.greet(addresses)
 
         if refuses and (old := {peer.node_id for peer in peers if not peer.has_gate}):
-            raise OldNodeRunning(old)
+            is_newcomer = bool(self._image.nodes) and me not in self._image.nodes  # before_opening has no image yet
+            raise OldNodeRunning(old, me if is_newcomer else None)
         return {me, *(peer.node_id for peer in peers)}
 
     async def _skip(self, node: NodeImage) -> None:

@@ -244,7 +244,7 @@ class ClusterSettings:
         "time for the last upload, in which the cluster takes no records.",
     )
     feature_level_max: int | None = ours(
-        Integer(10, MAX_INT32),
+        Integer(10, because="remove a lower one, since a node serves only from level 10 on"),
         None,
         "Hold the cluster's feature level at this one or below, so that an upgrade can still be rolled back. It can't "
         "be below the present level. Unset: the level rises as soon as all nodes support a higher one.",

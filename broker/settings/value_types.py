@@ -81,7 +81,7 @@ class Integer:
         exception = "" if self.but_not is None else f", but not {self.but_not}"
         if self.maximum == MAX_INT64:
             return ("a whole number" if self.minimum < -1 else f"a whole number of at least {self.minimum}") + exception
-        return f"a whole number from {self.minimum} to {self.maximum}{exception}"
+        return _with_reason(f"a whole number from {self.minimum} to {self.maximum}{exception}", self._because)
 
     def parse(self, text: str) -> int:
         # int() would also take "1_000" and digits of other scripts, which Kafka's own tools don't all read.

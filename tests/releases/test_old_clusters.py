@@ -67,9 +67,10 @@ def test_beside_old_nodes_a_new_one_refuses_and_the_old_release_goes_on(tmp_path
         node.launch()
         assert node.wait_ended() == 1
         assert "an earlier release still runs on nodes 1, 2. Stop all nodes" in node.log_text()
+        assert "start this node with its earlier release" in node.log_text()
         assert files_in(node.data) == before
 
-        with pytest.raises(AssertionError, match="Stop all nodes"):
+        with pytest.raises(AssertionError, match=r"Stop all nodes.*start this node again.*walrusmq node remove 4"):
             BrokerProcess(tmp_path / "joiner", {"join": nodes.nodes[1].internal}).start()
 
         node.downgrade(old)
@@ -77,6 +78,7 @@ def test_beside_old_nodes_a_new_one_refuses_and_the_old_release_goes_on(tmp_path
         assert count(nodes, "t") == PARTITIONS
         upgrade_all(nodes)
         assert count(nodes, "t") == PARTITIONS
+        assert main(["node", "remove", "4", "-b", nodes.bootstrap]) == 0
 
 
 def test_the_retention_that_keeps_most_applies_on_all_nodes(tmp_path):
