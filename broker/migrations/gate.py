@@ -28,6 +28,7 @@ from walrusmq.consensus.storage import FILE_NAME
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.text.plurals import counted
+from walrusmq.runtime.text.shell_commands import command
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
@@ -54,7 +55,7 @@ class OldNodeRunning(DataFolderError, PicklableError):
         if newcomer_id is None:
             way_out = "To postpone that, start this node with its earlier release"
         else:
-            way_out = f"Then start this node again, or take its join back with `walrusmq node remove {newcomer_id}`"
+            way_out = f"Then start this node again, or undo its join with {command('node remove', str(newcomer_id))}"
         super().__init__(
             f"the cluster is below feature level {LOWEST_LEVEL}, and an earlier release still runs on "
             f"{_in_words(node_ids)}. Stop all nodes, and then start this version on each, without feature.level.max. "
