@@ -92,7 +92,14 @@ class Followers:
                 os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
 
-    def differences(self):
+    def expected(self):
+        return {
+            (topic, isolation): expected_of(log, self.client, isolation)
+            for topic, log in self.logs.items()
+            for isolation in self.isolations
+        }
+
+    def differences(self, expected):
         """What each cursor has got, if that isn't what it should have."""
         assert self._process.poll() is None, self._errors.read_text()[-3000:]
         records, positions = defaultdict(list), {}
@@ -104,11 +111,6 @@ class Followers:
                 is_marker = int(offset) in self.logs[name.split(":")[0]].markers
                 records[name].append((int(offset), COMMIT_MARKER if is_marker else value))
 
-        expected = {
-            (topic, isolation): expected_of(log, self.client, isolation)
-            for topic, log in self.logs.items()
-            for isolation in self.isolations
-        }
         found = {}
         for topic, start, isolation in self.cursors:
             name = f"{topic}:{start}:{isolation}"
@@ -119,9 +121,9 @@ class Followers:
                 found[name] = f"is at {positions.get(name)}, and not at {end}"
         return found
 
-    def wait_for_everything(self):
+    def wait_for_everything(self, expected):
         give_up_s = time.monotonic() + PATIENCE_S
-        while (found := self.differences()) and time.monotonic() < give_up_s:
+        while (found := self.differences(expected)) and time.monotonic() < give_up_s:
             time.sleep(0.3)
         assert found == {}
 
@@ -147,13 +149,16 @@ def read_everything(client, workshop, folder, shapes, bootstraps, node=None):
     for log in logs:
         SHAPES[log.topic.partition(".")[0]](log)
 
+    # Hundreds of consumers keep the node busy, so it is asked for the logs' ends as seldom as possible.
+    addresses = bootstraps()
+    routes = [Followers(client, logs, folder / f"route-{number}") for number in range(len(addresses))]
+    expected = routes[0].expected()
+
     with ExitStack() as stack:
-        routes = [
-            stack.enter_context(Followers(client, logs, folder / f"route-{number}").running(program, bootstrap))
-            for number, bootstrap in enumerate(bootstraps())
-        ]
+        for followers, bootstrap in zip(routes, addresses, strict=True):
+            stack.enter_context(followers.running(program, bootstrap))
         for followers in routes:
-            followers.wait_for_everything()
+            followers.wait_for_everything(expected)
 
         if node:
             began_s, before = time.monotonic(), node.metric("walrus_requests_total", api="Fetch")
@@ -164,8 +169,9 @@ def read_everything(client, workshop, folder, shapes, bootstraps, node=None):
 
         for log in logs:
             add_a_record(log)
+        expected = routes[0].expected()
         for followers in routes:
-            followers.wait_for_everything()
+            followers.wait_for_everything(expected)
 
 
 TRAPS = ("restored", "compacted", "copied")
