@@ -12,7 +12,9 @@ from walrusmq import Admin, Consumer, Producer, ShareConsumer
 
 pytestmark = pytest.mark.medium
 
-JOBS = 4
+MIN_JOBS = 4
+#: Tables by node grow too, until the jobs' random placement has filled them. A leak outlasts that.
+MAX_JOBS = 12
 EXPIRY_MS = 10_000
 SETTLING_S = 70
 SETTINGS = {
@@ -85,11 +87,14 @@ async def run_job(node, name):
 async def test_no_collection_grows_with_each_job(virtual_time, tmp_path):
     counts = []
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
-        for number in range(JOBS):
+        for number in range(1, MAX_JOBS + 1):
             await run_job(nodes[0], f"job-{number}")
             await asyncio.sleep(SETTLING_S)
             counts.append(count_items(*nodes))
 
-    growing = {place for place in counts[-1] if all(old[place] < new[place] for old, new in pairwise(counts))}
+            growing = {place for place in counts[-1] if all(old[place] < new[place] for old, new in pairwise(counts))}
+            if number >= MIN_JOBS and growing <= REMEMBERED | SESSIONS:
+                break
+
     assert "ClusterImage.deleted_topics" in growing
     assert growing <= REMEMBERED | SESSIONS
