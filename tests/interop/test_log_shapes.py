@@ -175,16 +175,15 @@ def read_everything(client, workshop, folder, shapes, bootstraps, node=None):
 
 
 TRAPS = ("restored", "compacted", "copied")
-#: All shapes need nearly 500 consumers. They saturate a node that shares its core, and then even a spinning client
-#: stays below `MAX_IDLE_FETCHES_PER_S`.
-WITH_A_FREE_CORE = (pytest.mark.soak, pytest.mark.alone)
 
 
 @pytest.mark.parametrize(
     ("client", "shapes"),
     [
         *(pytest.param(client, TRAPS, id=f"{client}-traps") for client in ("kafka-go", "kafkajs")),
-        *(pytest.param(client, SHAPES, id=f"{client}-all", marks=WITH_A_FREE_CORE) for client in READERS),
+        # All shapes need nearly 500 consumers. They saturate a node that shares its core, and then even a spinning
+        # client stays below `MAX_IDLE_FETCHES_PER_S`.
+        *(pytest.param(client, SHAPES, id=f"{client}-all", marks=pytest.mark.alone) for client in READERS),
     ],
 )
 def test_a_client_reads_each_record_once_then_idles_and_gets_a_new_one(
