@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from walrusmq.client import ShareRecord as ShareRecord
     from walrusmq.client import TopicPartition as TopicPartition
 
-__version__ = "0.14.0"
+__version__ = "0.15.0"
 
 if not _os.path.isdir(_os.path.join(__path__[0], "protocol")):
     from walrusmq import _checkout
