@@ -5,8 +5,6 @@ machine: give each a core (``--pin-broker 0 --pin-client 1``) before comparing a
 minutes, or longer on a slow disk; ``--runs 1 --scale 0.1`` takes two minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """A real Apache Kafka broker, for comparisons and for tests. Maven fetches it."""
 
-from __future__ import annotations
-
 import functools
 import shutil
 import subprocess

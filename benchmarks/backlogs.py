@@ -3,8 +3,6 @@
 WalrusMQ verifies each batch of a backlog before it sends it, and Kafka doesn't. So small batches cost more.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

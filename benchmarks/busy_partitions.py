@@ -5,8 +5,6 @@ are repeated while another program writes heavily to the same disk. That program
 a row that has the competing writer with a row that doesn't.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import multiprocessing

@@ -4,8 +4,6 @@ For each client, the table has records per second and the CPU time per record in
 The CPU time counts all threads of the client. It is the better figure on a machine that does other work too.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -44,7 +42,7 @@ class Load(NamedTuple):
     """The topic, value, key and headers of each record."""
 
 
-Work = Callable[[str, Load], Awaitable["Stretch"]]
+type Work = Callable[[str, Load], Awaitable[Stretch]]
 
 
 class Stretch:

@@ -4,8 +4,6 @@ It prints the tables of docs/reference/performance.md, which explains them. Run 
 A row that fails says so, and the exit status is then 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

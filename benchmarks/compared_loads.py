@@ -1,7 +1,5 @@
 """The loads of ``benchmarks.compare``. At scale 1, an everyday load lasts eight seconds, and any other about one."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 It exits with 1 if ours takes more than 0.3 of Kafka's time. It needs Java and Maven.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

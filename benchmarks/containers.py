@@ -1,7 +1,5 @@
 """A cluster in containers, and traffic that checks every record. The soak and the container tests share them."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Mapping

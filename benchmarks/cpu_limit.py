@@ -1,7 +1,5 @@
 """Gives nodes a fraction of a core each, as a container's limit does. It works on Linux."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

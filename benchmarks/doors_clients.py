@@ -4,8 +4,6 @@ A figure is the CPU time of this process for each record, from a client's start 
 two sides take turns, and the least of the runs counts. The rows of the slow link show the elapsed time instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -53,7 +51,7 @@ class Load(NamedTuple):
         return {"bootstrap.servers": self.bootstrap, "log_level": 0, **named}
 
 
-Work = Callable[[Load], Any]
+type Work = Callable[[Load], Any]
 """It may be async. If it returns seconds, they are its figure."""
 
 

@@ -4,8 +4,6 @@ Each figure is the least CPU time of a whole process, with its start. The sides 
 affects them alike, and each run's result is counted. It exits with 1 if a command takes more than twice its peer's.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

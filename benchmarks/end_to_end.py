@@ -1,7 +1,5 @@
 """End-to-end latency at a steady rate, from sending a record to receiving it."""
 
-from __future__ import annotations
-
 import threading
 import time
 

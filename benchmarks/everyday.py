@@ -4,8 +4,6 @@ The clients are confluent-kafka with its defaults. A record's delay runs from wh
 so a broker that slows down its producer doesn't look better for that.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import time

@@ -12,8 +12,6 @@ replicas are in sync, a node that isn't the controller is killed between two swe
 sweeps took. Apache Kafka needs minutes to create thousands of partitions.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -52,7 +50,7 @@ LARGE_PARTITIONS = 3000
 LARGE_PATIENCE_S = 290.0
 """The time limit for writing a record to every partition. librdkafka gives up on a record after 300 s."""
 
-Cluster = Callable[[], contextlib.AbstractContextManager[list[LocalNode]]]
+type Cluster = Callable[[], contextlib.AbstractContextManager[list[LocalNode]]]
 
 
 class Writer:

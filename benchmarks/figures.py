@@ -1,7 +1,5 @@
 """The figures that a run measures, by name."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -35,7 +33,7 @@ SEGMENT_ENTRIES = 2000
 
 
 #: Measures once. The argument scales the length of the run.
-Measure = Callable[[Target, float], Figure]
+type Measure = Callable[[Target, float], Figure]
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,6 @@
 Each test sends a record with confluent-kafka, and reads it back. Its cost is the difference between two whole runs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -4,8 +4,6 @@ Three nodes run on this machine. The gateway is on a node that leads none of the
 extra hop. The two routes alternate, and each figure is the median of its rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable
@@ -29,7 +27,7 @@ EAGER = {"fetch.queue.backoff.ms": 1}
 REPEAT_S = 2.0
 MANY_PARTITIONS = 150
 
-Case = Callable[[Target, float], tuple[float, float]]
+type Case = Callable[[Target, float], tuple[float, float]]
 """Takes a scale, and returns the number of records and their rate per second."""
 
 

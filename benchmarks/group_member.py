@@ -3,8 +3,6 @@
 One request is in flight at a time. Members are cheap, so one process can run thousands.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import Any

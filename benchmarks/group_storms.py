@@ -1,13 +1,11 @@
 """The cost of groups: 200 members joining one group at once, and thousands of groups that only send heartbeats."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import time
 from collections import defaultdict
 from collections.abc import Coroutine, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from benchmarks.group_member import Connection, Member
 from benchmarks.process import Meter
@@ -16,8 +14,6 @@ from benchmarks.throughput import Figure
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
-
-Item = TypeVar("Item")
 
 STORM_MEMBERS = 200
 STORM_S = 0.1
@@ -140,7 +136,7 @@ async def _members(target: Target, group_ids: Sequence[str]) -> list[Member]:
     members: list[Member] = []
     for some in _slices(group_ids, AT_ONCE):
         connections = await asyncio.gather(*(Connection.to(target.bootstrap) for _ in some))
-        members += map(Member, connections, some)
+        members += map(Member, connections, some, strict=False)
     return members
 
 
@@ -161,7 +157,7 @@ async def _end(target: Target, lives: Sequence[asyncio.Task[None]], members: Seq
     connection.close()
 
 
-def _slices(items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
+def _slices[Item](items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
     for start in range(0, len(items), size):
         yield items[start : start + size]
 

@@ -4,8 +4,6 @@ One cluster grows in three racks, and balances its topic by itself. The load and
 of ``benchmarks.overload``. It works on Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import math

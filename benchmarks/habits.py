@@ -3,8 +3,6 @@
 The data is irregular: UUID keys in random order, JSON values of many sizes, and some tombstones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

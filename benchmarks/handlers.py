@@ -4,8 +4,6 @@ Each backlog has as many lanes as there are workers: keys in one partition, or p
 Each handler waits for 50 ms. The consumer runs in a process of its own.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

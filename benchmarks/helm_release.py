@@ -1,7 +1,5 @@
 """A release of the chart in the cluster of ``.ci/with-kubernetes``, and traffic for it. The tests use this too."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -6,8 +6,6 @@
 The cluster has no route out, so Maven fetches Kafka's jars first.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -4,8 +4,6 @@ The nodes have the default settings. The "used" cluster has topics with records,
 A wake-up costs more on a core that has slept, so the figure is highest on a machine that does nothing else.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -1,7 +1,5 @@
 """Three local nodes of Apache Kafka, each a broker and a controller, with the default timeouts."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import tempfile

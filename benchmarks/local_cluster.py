@@ -1,7 +1,5 @@
 """Three local nodes with default settings, each with its own process and folder."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -8,8 +8,6 @@ In a new cluster, all segments then reach ``segment.ms`` together, while the pro
 That pause is its longest sweep.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import signal

@@ -1,7 +1,5 @@
 """Metadata performance on three nodes: replicated commands, thousands of topics, and a large image."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

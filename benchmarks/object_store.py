@@ -7,8 +7,6 @@ byte ranges without a broker.
 With ``--set``, your own store is measured instead. Give it an empty prefix. The objects aren't deleted afterwards.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

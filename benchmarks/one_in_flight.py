@@ -4,8 +4,6 @@ There is no client library, so this times only the broker and a minimal asyncio 
 the driver was the bottleneck.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ The benchmark fails if the rate falls below 0.8 of the best (or of the offered r
 dropped, a record fails, or the latency stays high once the backlog is gone. It works on Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import statistics

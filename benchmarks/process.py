@@ -1,7 +1,5 @@
 """A process's CPU time, including threads and children, and its resident memory. Uses /proc, so Linux only."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -4,8 +4,6 @@ As in ``benchmarks.compare``, the brokers share one core and take turns. Java's 
 accepts each record of one partition, and a record counts once the broker has confirmed the acknowledgement.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

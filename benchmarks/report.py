@@ -1,7 +1,5 @@
 """Figures of several runs as a table for people, and as JSON for programs."""
 
-from __future__ import annotations
-
 import json
 import platform
 import statistics

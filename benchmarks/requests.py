@@ -4,8 +4,6 @@ They use the last non-flexible versions, which every broker since Kafka 2.4 supp
 response's error code depends only on the topic name.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """What clients see during a graceful rolling restart."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """How rollovers affect producers: the longest gap between acknowledgements, and throughput."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import statistics
@@ -41,9 +39,9 @@ BATCHES: dict[str, Any] = {"batch.size": 1_000_000, "batch.num.messages": 1_000_
 KAFKA_CLIENTS = "4.4.0"
 JAVA = Path(__file__).parent / "java"
 
-Acknowledged = tuple[float, int]
+type Acknowledged = tuple[float, int]
 """An acknowledgement's arrival time in seconds, and its offset."""
-Send = Callable[[str, int], list[Acknowledged]]
+type Send = Callable[[str, int], list[Acknowledged]]
 """Sends this many records to `TOPIC`, one per request, at `RATE_PER_S`."""
 
 

@@ -1,7 +1,5 @@
 """The schema registry with few and with many schemas: ``python -m benchmarks.schema_registry``."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

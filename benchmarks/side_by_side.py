@@ -1,7 +1,5 @@
 """Starts WalrusMQ and Apache Kafka side by side, measures them alternately, and formats the rows that compare them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import statistics
@@ -30,9 +28,9 @@ ssl.keystore.location={pem}
 """
 
 #: The figures of one round: WalrusMQ's, then Kafka's if it was measured.
-Round = Sequence[Figure]
+type Round = Sequence[Figure]
 #: A command that starts a broker, its address, and its folder.
-Launch = tuple[list[str], str, Path]
+type Launch = tuple[list[str], str, Path]
 
 
 @contextlib.contextmanager

@@ -4,8 +4,6 @@ Three nodes run with the default settings, so each has a replica of every partit
 steps before it. A figure is the largest among the three nodes. This needs Linux, because it reads ``/proc``.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

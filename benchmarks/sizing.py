@@ -4,8 +4,6 @@ The client repeats prepared requests, so that no library sets the pace. Nothing 
 folder, which needs a few GB: set TMPDIR to choose the disk.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

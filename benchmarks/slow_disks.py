@@ -5,8 +5,6 @@ is made to take longer, on all nodes. A pause is the longest time between two ac
 The benchmark fails if a pause is longer than 5 s plus twelve syncs. It works on Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

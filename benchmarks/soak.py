@@ -4,8 +4,6 @@ The soak fails if memory, open files or the number of segments grow, if a node l
 Build the image first: ``docker build -t walrusmq .``
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys
@@ -22,7 +20,7 @@ RETENTION_S = 60
 RECORD_BYTES = 1000
 ERROR_LINE = re.compile(r"level=(error|critical)|Traceback")
 
-Samples = Sequence[Mapping[str, float]]
+type Samples = Sequence[Mapping[str, float]]
 
 
 class Gauge(NamedTuple):

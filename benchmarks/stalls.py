@@ -1,7 +1,5 @@
 """The longest event loop stalls, on three nodes with 10,000 topics, 100 of which roll over at once."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

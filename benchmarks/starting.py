@@ -1,7 +1,5 @@
 """The time from spawning a broker to its first response, and its idle memory."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

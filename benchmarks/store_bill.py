@@ -4,8 +4,6 @@ One node with a folder store runs each load for some hours, with all intervals s
 bytes are counted, and scaled to 30 days. A partition's row has only the requests for its segments and tails.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import math

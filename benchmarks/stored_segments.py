@@ -5,8 +5,6 @@ take hours. The figures are the node's CPU time and peak memory. A start and a s
 idle again.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import signal

@@ -5,8 +5,6 @@ once all are uploaded. At the end, all segments reach ``segment.ms``, as after a
 The first row shows the memory of many partitions. The second follows a few until their segments are sealed by size.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

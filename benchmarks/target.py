@@ -1,7 +1,5 @@
 """The broker under test: one that is already running, or a ``walrusmq`` started for the run."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

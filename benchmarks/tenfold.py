@@ -8,8 +8,6 @@ Left out are the commands whose work doesn't depend on these four, such as ``use
 cluster to do something and wait for it, such as ``node drain``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Measures bulk produce and consume with confluent-kafka: the throughput, and the broker's CPU time."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 
@@ -18,7 +16,7 @@ CONSUMED_AT_ONCE = 10_000
 GB = 1e9
 MB = 1e6
 
-Figure = dict[str, float | None]
+type Figure = dict[str, float | None]
 
 
 def produce(target: Target, topic: str, record_bytes: int, volume_bytes: float, settings: dict[str, Any]) -> Figure:

@@ -3,8 +3,6 @@
 SIGUSR1 writes the durations since the previous signal to the file ``iterations.json`` beside the ready file.
 """
 
-from __future__ import annotations
-
 import json
 import selectors
 import signal

@@ -5,8 +5,6 @@ shrinks: https://github.com/confluentinc/librdkafka/issues/5476. Then no record 
 A consumer that only waits for its brokers is never replaced, so a fault of theirs still shows.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import threading
 import warnings

@@ -3,8 +3,6 @@
 All partitions get records between two samples, and a consumer group is behind in all of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

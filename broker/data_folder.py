@@ -3,8 +3,6 @@
 ``node.json`` says which node of which cluster the folder belongs to, and in which format it is written.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json
@@ -252,7 +250,7 @@ class DataFolder:
     def _is_restoring(self) -> bool:
         try:
             return (identity := self._read_identity(RESTORING_NAME)) is not None and identity.restored_from is not None
-        except (FolderFormatError, IsADirectoryError):  # some other program's file has that name
+        except FolderFormatError, IsADirectoryError:  # some other program's file has that name
             return False
 
     def _lock(self) -> None:

@@ -1,15 +1,10 @@
 """A node's lifecycle state: starting, serving, stopping or failed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from enum import IntEnum, auto
-from typing import TypeVar
 
 from walrusmq.runtime.work.tasks import start_task
-
-T = TypeVar("T")
 
 STARTING = "starting"
 STOPPING = "stopping"
@@ -82,7 +77,7 @@ class Lifecycle:
         self.failure = error
         self.has_failed.set()
 
-    async def unless_failed(self, work: Awaitable[T]) -> T:
+    async def unless_failed[T](self, work: Awaitable[T]) -> T:
         """Wait for the work. If the node fails meanwhile, raise that error."""
         task = asyncio.ensure_future(work)
         task.add_done_callback(lambda done: done.cancelled() or done.exception())

@@ -14,8 +14,6 @@
 The *image* is this node's in-memory copy of the cluster's metadata, built by applying the metadata log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The components and callbacks that `Node` passes to the constructors of the broker's packages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -1,14 +1,9 @@
 """Starts a part on its first use, so that a process doesn't import or build what it never needs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-Part = TypeVar("Part")
 
 
-class OnDemand(Generic[Part]):
+class OnDemand[Part]:
     """Call it to get the part, and to start that if necessary. Read `started` to look without starting it.
 
     ``start`` imports the part, builds it and returns it. It must not ask for the same part. If it raises, the next call

@@ -4,8 +4,6 @@
 reverse order. The *image* is this node's view of the cluster metadata.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import TYPE_CHECKING

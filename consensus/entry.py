@@ -5,8 +5,6 @@
 The payload of a command is opaque here; its first bytes say which command it is, and in which version.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass

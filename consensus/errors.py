@@ -1,7 +1,5 @@
 """Errors of the metadata log: those that keep a node from starting, and those that fail a proposal."""
 
-from __future__ import annotations
-
 from walrusmq._pickling import PicklableError
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 

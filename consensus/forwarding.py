@@ -1,7 +1,5 @@
 """Forwards commands from followers to the leader."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 synced, so that startup notices lost data.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

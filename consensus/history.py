@@ -8,8 +8,6 @@ keeps the range of entries that it has applied from each term. The ranges outliv
 A leader sends its ranges until a member has accepted its log, and a candidate sends them with its request for a vote.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from struct import Struct

@@ -4,8 +4,6 @@
 wrote which entries (see ``history``). It also decides when this member's ranges are written to disk.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import replace

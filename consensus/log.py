@@ -7,8 +7,6 @@ Synced entries are never overwritten. To replace them, the log starts a new file
 recovery ignores them. ``log_file`` has the rules, and explains how a file records its synced end.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable, Sequence

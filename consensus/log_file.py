@@ -14,8 +14,6 @@ all files that begin earlier, and to later files of a lower generation. So a sin
 the log. Format 1 is written if the generation is 0.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

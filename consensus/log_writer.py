@@ -9,14 +9,12 @@ There are three operations. Each runs at most once at a time, and has a thread t
 This module makes no Raft decisions. `MetadataLog` collects the outcome of each write, and acts on it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain
 from walrusmq.consensus.group_storage import GroupStorage
@@ -28,7 +26,6 @@ from walrusmq.runtime.work.tasks import start_task
 
 logger = logging.getLogger("walrusmq.metadata")
 
-T = TypeVar("T")
 
 THREADS = 3
 """One thread for each operation, so that neither a snapshot nor upkeep delays proposals."""
@@ -90,7 +87,7 @@ class LogWriter:
         """Whether anything waits for the next write."""
         return bool(self._queue)
 
-    def in_thread(self, call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+    def in_thread[T](self, call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
         """Run a blocking call on one of the threads."""
         return asyncio.get_running_loop().run_in_executor(self._executor, call, *arguments)
 

@@ -11,8 +11,6 @@ A command goes through these steps:
 4. Each node's `StateMachine` applies it once that node has synced it too. The proposer then gets the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

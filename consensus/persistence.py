@@ -3,8 +3,6 @@
 The Raft core hands out its work as `Ready` objects. Each has state to persist, and messages to send after the sync.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A proposal is *waiting* until it is appended to the log. It is then *undecided* until the entry at its index is applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque
@@ -26,7 +24,7 @@ MAX_UNDECIDED_PROPOSALS = 10_000
 MAX_REMEMBERED_OUTCOMES = 20_000
 """How many recent outcomes are kept while a forwarded proposal waits to learn its position."""
 
-Place = tuple[int, int]
+type Place = tuple[int, int]
 """An entry's index and term. The entry at that index is either this proposal or one that replaced it."""
 
 

@@ -5,8 +5,6 @@ catch up with the metadata log, and store the command. Each of these writes a li
 would stay full.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import logging
@@ -14,14 +12,13 @@ import os
 from collections.abc import Callable, Iterator
 from functools import partial
 from threading import Lock
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, Files
 from walrusmq.runtime.disk.whole_files import write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 
-T = TypeVar("T")
 
 RESERVE_BYTES = 128 << 10
 """Room for over a thousand deletions."""
@@ -189,7 +186,7 @@ class _DrawingFiles:
             self._has_drawn = False
             self._reserve.fill()
 
-    def _with_space(self, size_bytes: int, call: Callable[[], T]) -> T:
+    def _with_space[T](self, size_bytes: int, call: Callable[[], T]) -> T:
         while True:
             try:
                 return call()

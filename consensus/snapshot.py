@@ -10,8 +10,6 @@ A snapshot gets its name only once it is on stable storage. Two are kept, so tha
 reaches back to the older one.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import struct

@@ -3,8 +3,6 @@
 A large snapshot or a long command delays later entries, but doesn't block the event loop.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
@@ -18,8 +16,8 @@ from walrusmq.runtime.timing.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
 
-Apply = Callable[[int, int, bytes], Any]
-Decided = Callable[[int, int, Any, KafkaError | None], None]
+type Apply = Callable[[int, int, bytes], Any]
+type Decided = Callable[[int, int, Any, KafkaError | None], None]
 """Gets an entry's index and term, and the result of applying it. For a refused entry, it gets the error instead."""
 
 

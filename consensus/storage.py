@@ -1,7 +1,5 @@
 """The state that a Raft member must keep on disk: its term and its vote (Raft, §5.1 and §5.2)."""
 
-from __future__ import annotations
-
 import os
 import struct
 

@@ -5,8 +5,6 @@ mark outside the folder, and compares the two at startup. The mark is written af
 synced itself. After a power loss it may be behind the log, but it is never ahead. Losing the mark is safe.
 """
 
-from __future__ import annotations
-
 import logging
 from struct import Struct
 

@@ -3,8 +3,6 @@
 ``scripts/generate.py`` runs this. Rendering needs helm.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Each row is a partition, as on the overview page. Its open segment fills up, is 
 next one opens on the next node. After three segments a row looks as before, and its animation begins again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 A generated part goes between ``<!-- generated: NAME -->`` and ``<!-- end -->``; the rest is written by hand.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import sys

@@ -6,8 +6,6 @@ the name of a client or a connection, since there is no limit on those. Two name
 because OpenMetrics removes it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

@@ -4,8 +4,6 @@ The hot path counts in plain integers, because an ``inc()`` of prometheus_client
 values, a callable runs at each scrape. prometheus_client is imported at the first scrape, and not here.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
@@ -67,9 +65,9 @@ class Distribution:
 STARTED_AT_S = clocks.wall_s()
 """Used as the start time of the process on systems that don't report it."""
 
-LabelValues = tuple[str, ...]
-Value = float | Distribution
-Reading = Value | Mapping[LabelValues, Value]
+type LabelValues = tuple[str, ...]
+type Value = float | Distribution
+type Reading = Value | Mapping[LabelValues, Value]
 """The value of a metric without labels, or one value for each combination of its labels' values."""
 
 

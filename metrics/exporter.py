@@ -3,8 +3,6 @@
 This module imports prometheus_client, which is slow to import. The node therefore loads it at the first scrape.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The metrics of ``/metrics/kafka``. They use kafka_exporter's names, so Kafka dashboards and alerts work."""
 
-from __future__ import annotations
-
 from walrusmq.metrics.catalogue import Kind, Metric
 
 _PARTITION = ("partition", "topic")

@@ -1,7 +1,5 @@
 """Measures how late an event loop runs its timers. Every request on that loop is delayed as much."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Access rules (ACLs) and filters for them, with Kafka's numbers (KIP-11, KIP-140, KIP-290)."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

@@ -1,20 +1,14 @@
 """The codec of a message in one version. Its code is compiled from the declaration when it is first used."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from functools import cached_property
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from walrusmq.protocol.layout import layout
 from walrusmq.protocol.schema import schema_of
 
-T = TypeVar("T")
-Read = TypeVar("Read", covariant=True)
-Written = TypeVar("Written", contravariant=True)
 
-
-class Decode(Protocol[Read]):
+class Decode[Read](Protocol):
     """Read a message that begins at ``position``. Returns the message and where it ends.
 
     ``left`` limits the number of array elements and tagged fields. A message with more raises TooManyElements.
@@ -23,25 +17,25 @@ class Decode(Protocol[Read]):
     def __call__(self, buffer: Any, position: int = 0, left: int = ...) -> tuple[Read, int]: ...
 
 
-class DecodeInSteps(Protocol[Read]):
+class DecodeInSteps[Read](Protocol):
     """Read a message one element at a time."""
 
     def __call__(self, buffer: Any, position: int = 0) -> Generator[None, None, tuple[Read, int]]: ...
 
 
-class EncodeParts(Protocol[Written]):
+class EncodeParts[Written](Protocol):
     """Append a message's bytes to ``parts``. Raises LongMessage if it has more than ``left`` array elements."""
 
     def __call__(self, message: Written, parts: list[Any], left: int = ...) -> None: ...
 
 
-class EncodeInSteps(Protocol[Written]):
+class EncodeInSteps[Written](Protocol):
     """Append the bytes of a message to ``parts``, one element at a time."""
 
-    def __call__(self, message: Written, parts: list[Any]) -> Generator[None, None, None]: ...
+    def __call__(self, message: Written, parts: list[Any]) -> Generator[None]: ...
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Reads and writes one kind of message in one version.
 
     ``decode`` and ``encode_parts`` are compiled on first use. For long messages, ``decode_in_steps`` and
@@ -117,7 +111,7 @@ class Codec(Generic[T]):
 _CODECS: dict[tuple[type, int], Codec[Any]] = {}
 
 
-def codec(cls: type[T], version: int) -> Codec[T]:
+def codec[T](cls: type[T], version: int) -> Codec[T]:
     """The codec of a message class in one version. Raises UnsupportedVersion."""
     known = _CODECS.get((cls, version))
     if known is None:

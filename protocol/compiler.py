@@ -5,8 +5,6 @@ handles a *run* of adjacent fixed-width fields with one precompiled ``struct.Str
 their constructors, and inlines calls where possible.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from construct import FormatField

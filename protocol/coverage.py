@@ -4,8 +4,6 @@ Each group or transactional id belongs to one *shard*, a partition of an interna
 shards its answer covers.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int32
 from walrusmq.protocol.schema import field, struct
 

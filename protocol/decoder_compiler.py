@@ -7,8 +7,6 @@ Decoding 100,000 elements takes a tenth of a second. So each decoder has a secon
 each element, which lets the event loop run in between.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Generator
 from typing import Any
@@ -33,8 +31,8 @@ from walrusmq.protocol.primitives import (
 )
 from walrusmq.protocol.source import Source
 
-Decoder = Callable[..., tuple[Any, int]]
-SteppedDecoder = Callable[..., Generator[None, None, tuple[Any, int]]]
+type Decoder = Callable[..., tuple[Any, int]]
+type SteppedDecoder = Callable[..., Generator[None, None, tuple[Any, int]]]
 
 
 def compile_decoder(layout: StructAdapter, label: str) -> Decoder:

@@ -5,8 +5,6 @@ next. ``left`` is how many more array elements may be written without a pause. F
 second form: a generator that yields after each element.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Generator
 from typing import Any
@@ -34,8 +32,8 @@ from walrusmq.protocol.primitives import (
 from walrusmq.protocol.schema import is_declared
 from walrusmq.protocol.source import Source
 
-Encoder = Callable[..., None]
-SteppedEncoder = Callable[..., Generator[None, None, None]]
+type Encoder = Callable[..., None]
+type SteppedEncoder = Callable[..., Generator[None]]
 
 PIECES_PER_PART = 4096
 """The pieces of a long message are joined in groups of this size, since joining millions at once takes long."""

@@ -1,7 +1,5 @@
 """Kafka's error codes, as responses carry them."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

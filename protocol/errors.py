@@ -3,8 +3,6 @@
 The code that finds an error raises the exception for its error code. One central place turns it into a response.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from walrusmq._pickling import PicklableError

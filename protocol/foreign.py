@@ -1,7 +1,5 @@
 """Recognises other protocols that reach a port by mistake, from their first bytes."""
 
-from __future__ import annotations
-
 _HTTP_METHODS = (b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"PATC", b"CONN", b"PRI ")
 _TLS_HANDSHAKE = b"\x16\x03"
 

@@ -1,7 +1,5 @@
 """Frames: an int32 size, a header, a body. The size counts what follows it."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol

@@ -6,8 +6,6 @@ are the declared fields in order, with `Absent` for fields that the version lack
 `TaggedFields`. The compilers walk this same tree to generate fast code.
 """
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

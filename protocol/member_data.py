@@ -1,20 +1,15 @@
 """Decodes the subscriptions and assignments of classic groups. Each begins with its version, as an int16."""
 
-from __future__ import annotations
-
 from struct import Struct
-from typing import TypeVar
 
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
-
-T = TypeVar("T")
 
 VERSION_PREFIX = Struct(">h")
 LATEST_VERSION = 3
 
 
-def decode_member_data(message_class: type[T], data: bytes) -> T:
+def decode_member_data[T](message_class: type[T], data: bytes) -> T:
     """Decode all known fields. Later versions only add fields at the end, which Kafka ignores too.
 
     Raises MalformedMessage, UnsupportedVersion for a negative version, or struct.error if the version is missing.
@@ -24,7 +19,7 @@ def decode_member_data(message_class: type[T], data: bytes) -> T:
     return message
 
 
-def try_decode_common_fields(message_class: type[T], data: bytes) -> T | None:
+def try_decode_common_fields[T](message_class: type[T], data: bytes) -> T | None:
     """Decode the fields that all versions have. Returns None if that fails, since clients may send any bytes."""
     if len(data) <= VERSION_PREFIX.size:
         return None

@@ -1,7 +1,5 @@
 """A *mirror* is a topic that only ``walrusmq copy`` writes to. The copy keeps its state in three of its configs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

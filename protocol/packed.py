@@ -5,14 +5,10 @@ Nearly all of these elements are the same as last time, and comparing or copying
 decoding and encoding them. Such an array is declared with ``is_repetitive``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from struct import Struct
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 #: This many packed elements count as one towards the limit on elements that are handled without a pause. With a higher
 #: number, large requests would count as short, and so escape the listener's memory accounting.
@@ -30,7 +26,7 @@ class EncodedElement(bytes):
     """Always empty. With this attribute, code that measures or releases a response's records needs no special case."""
 
 
-class PackedArray(Generic[T]):
+class PackedArray[T]:
     """A read-only array that decodes an element when it is accessed.
 
     ``rows`` has the bytes of each element, and ``decode`` is the decoder of one row.

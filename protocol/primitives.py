@@ -5,8 +5,6 @@ that a version writes: compact or not, nullable or not. Lengths are checked agai
 Malformed bytes raise ``MalformedMessage``, or one of construct's own errors if one of its classes does the reading.
 """
 
-from __future__ import annotations
-
 import copy
 from typing import TYPE_CHECKING, Any
 

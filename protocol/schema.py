@@ -9,15 +9,11 @@ The decorated class has slots, keyword arguments with defaults, equality and a r
 use, since a starting node declares about a hundred classes and uses a few of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, dataclass_transform
+from typing import TYPE_CHECKING, Any, dataclass_transform
 
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, ErrorText, Float64, Records, String, Uuid
-
-T = TypeVar("T")
 
 MAX_VERSION = 0x7FFF
 NO_VERSIONS = range(0)
@@ -196,7 +192,7 @@ class Schema:
         return self._default
 
 
-class Request(Generic[T]):
+class Request[T]:
     """Names a request's response for type checkers. `message` drops this base, so it costs nothing at run time."""
 
     if not TYPE_CHECKING:  # pragma: no branch (always true at run time)
@@ -232,13 +228,13 @@ class Structure:
 
 
 @dataclass_transform(kw_only_default=True)
-def struct(cls: type[T]) -> type[T]:
+def struct[T](cls: type[T]) -> type[T]:
     """Declare a struct inside a message. It takes its versions from the message."""
     return _declare(cls, Schema("struct", None, range(MAX_VERSION + 1), NO_VERSIONS, NO_VERSIONS))
 
 
 @dataclass_transform(kw_only_default=True)
-def message(
+def message[T](
     *, api_key: int | None, kind: str, versions: str, flexible: str = "none", unstable: str = "none"
 ) -> Callable[[type[T]], type[T]]:
     """Declare a message: ``kind`` is "request", "response", "header", "data", "coordinator-key" or "-value".
@@ -250,7 +246,7 @@ def message(
     return lambda cls: _declare(cls, schema)
 
 
-def _declare(cls: type[T], schema: Schema) -> type[T]:
+def _declare[T](cls: type[T], schema: Schema) -> type[T]:
     """Create the class again, with its fields as slots."""
     namespace = {name: value for name, value in cls.__dict__.items() if name not in ("__dict__", "__weakref__")}
     fields = [(name, value) for name, value in namespace.items() if type(value) is Field]

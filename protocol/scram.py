@@ -1,7 +1,5 @@
 """SCRAM's arithmetic (RFC 5802), for clients and for the broker. Like Kafka, it doesn't normalize text (SASLprep)."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import secrets

@@ -1,7 +1,5 @@
 """Builds Python source code. The codecs of messages and those of Avro schemas are generated with it."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

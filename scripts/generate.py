@@ -3,8 +3,6 @@
 The order matters: the chart has copies of the dashboards.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

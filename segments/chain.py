@@ -3,8 +3,6 @@
 Lookups bisect over the chain's metadata, so a long chain hardly slows them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate

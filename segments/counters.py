@@ -1,7 +1,5 @@
 """Counters of a store's writes and syncs. They are plain numbers, which the metrics exporter reads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.runtime.timing import clocks

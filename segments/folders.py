@@ -3,8 +3,6 @@
 To *set aside* a folder is to move it to a place for the operator, instead of deleting it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Container
 from functools import partial

@@ -6,8 +6,6 @@ gives the reason. Every append tries the disk again, so the partition recovers a
 `log/open_log.py` undoes the failed write, and `partition.py` reports it here.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 

@@ -1,7 +1,5 @@
 """A node's right to append. It is a single expiry time for all segments that the node leads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

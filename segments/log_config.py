@@ -1,7 +1,5 @@
 """The settings of one partition's log, resolved from the topic's configs and the node's settings."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple

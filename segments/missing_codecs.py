@@ -1,7 +1,5 @@
 """Logs that a batch needs a codec which isn't installed. Most clients show only the error's code, not its advice."""
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.protocol.records.compression import CodecMissing

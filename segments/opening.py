@@ -4,8 +4,6 @@ A log's end is known if the *clean shutdown file* lists it, or if its segment wa
 Any other log is scanned. That includes this node's replica of an open segment that a failover is about to seal.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Removes the files of deleted segments and topics."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The open files, threads and counters that all partitions of a `SegmentStore` use."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol
 

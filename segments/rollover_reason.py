@@ -1,7 +1,5 @@
 """Why a segment is sealed, and what follows from each reason."""
 
-from __future__ import annotations
-
 from enum import Flag, IntEnum, auto
 
 

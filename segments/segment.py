@@ -5,15 +5,13 @@ new topic begins with epoch 0, as in Kafka. A topic that reuses a deleted topic'
 restore skips many epochs. Segment ids begin at 1.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import NamedTuple
 
-PartitionKey = tuple[bytes, int]
+type PartitionKey = tuple[bytes, int]
 """Topic id and partition."""
 
 STORE = -2
@@ -135,7 +133,7 @@ class OpenSegment:
         return len(self.members) > 1
 
 
-Holds = Callable[[SealedSegment], bool]
+type Holds = Callable[[SealedSegment], bool]
 """See `SegmentStore.holds` and `SegmentStore.holds_alone`."""
 
 

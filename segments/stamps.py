@@ -5,8 +5,6 @@ copied stamp has a different id, and so no longer matches its content. Each star
 restoring an old stamp in place is detected too.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from walrusmq.runtime.disk.files import Files

@@ -4,8 +4,6 @@ The *image* is this node's view of the cluster metadata. ``opening`` finds the e
 of each log, and ``folders`` keeps track of the partitions' folders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """When an open log is synced and checkpointed. A segment's leader and its followers go by the same rules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 
@@ -15,7 +13,7 @@ from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.sync.commit import CommitThread
 from walrusmq.segments.sync.sync_rounds import SyncDone
 
-WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
+type WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
 """Calls back once the log is synced up to a point. It doesn't call back if the sync fails or the log closes first."""
 
 

@@ -1,7 +1,5 @@
 """Shared by all tests: their order, their random seeds, and client programs in other languages."""
 
-from __future__ import annotations
-
 import compileall
 import gc
 import logging

@@ -1,7 +1,5 @@
 """Every regular expression in the package takes linear time, and means what it seems to."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import re

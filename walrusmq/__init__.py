@@ -5,8 +5,6 @@ build maps them into this package, and an editable install links them into it. I
 ``_checkout`` finds them.
 """
 
-from __future__ import annotations
-
 import os as _os
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Makes the five top-level folders importable as ``walrusmq.broker`` and so on, in a checkout that isn't installed."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, MutableSequence

@@ -5,8 +5,6 @@ constructor builds the message from other arguments. So every error with a const
 `PicklableError`.
 """
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 

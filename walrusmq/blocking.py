@@ -4,8 +4,6 @@ Methods have the names and arguments of those in `walrusmq.client`, and return w
 event loop in a thread of its own. Ctrl-C interrupts every call.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect
@@ -16,7 +14,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
+from typing import Any, Concatenate, Protocol, Self
 
 from walrusmq import client
 from walrusmq.client.consumer.attempts import ErrorTypes
@@ -30,7 +28,7 @@ from walrusmq.client.handlers import (
 from walrusmq.client.producer.accumulator import check_topic
 from walrusmq.client.producer.producer import Prepared
 from walrusmq.client.producer.transactions import Transaction
-from walrusmq.client.records import HeadersLike, K, Record, V
+from walrusmq.client.records import HeadersLike, Record
 from walrusmq.client.share.consumer import DEFAULT_MAX_RECORDS
 from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS
 from walrusmq.client.share.records import AcknowledgeType, ShareRecord
@@ -58,16 +56,12 @@ class AsyncClient(Protocol):
     ) -> None: ...
 
 
-P = ParamSpec("P")
-R = TypeVar("R")
-C = TypeVar("C", bound=AsyncClient)
 AsyncProducer = client.Producer[Any, Any]
 AsyncConsumer = client.Consumer[Any, Any]
 AsyncShareConsumer = client.ShareConsumer[Any, Any]
-AnyConsumer = TypeVar("AnyConsumer", bound=AsyncConsumer | AsyncShareConsumer)
 
 
-class Blocking(Generic[C]):
+class Blocking[C: AsyncClient]:
     """An asyncio client, and the thread in which it runs."""
 
     _client: C
@@ -126,7 +120,7 @@ class Blocking(Generic[C]):
         finally:
             self._stop()
 
-    def _run(self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R:
+    def _run[R](self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R:
         """Run work in the client's event loop, and wait for it. For ``undo``, see `ClientThread.wait_for`."""
         thread = self._thread
         if thread is None:
@@ -150,12 +144,14 @@ class Blocking(Generic[C]):
             thread.release()
 
 
-def arguments_of(make: Callable[P, object]) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
+def arguments_of[**P](
+    make: Callable[P, object],
+) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
     """Tell type checkers and editors that a constructor takes the arguments of an asyncio client."""
     return lambda constructor: constructor
 
 
-def described_like(original: type) -> Callable[[R], R]:
+def described_like[R](original: type) -> Callable[[R], R]:
     """Append the list of arguments from an asyncio client's docstring to the docstring of a blocking client."""
 
     def describe(wrapper: R) -> R:
@@ -166,7 +162,9 @@ def described_like(original: type) -> Callable[[R], R]:
     return describe
 
 
-def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Blocking[C], P], R]:
+def waiting[C: AsyncClient, **P, R](
+    method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]],
+) -> Callable[Concatenate[Blocking[C], P], R]:
     """Wrap a coroutine method of the asyncio client as a blocking method."""
 
     @wraps(method)
@@ -176,7 +174,9 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
     return call
 
 
-def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[Blocking[C], P], R]:
+def passing_on[C: AsyncClient, **P, R](
+    method: Callable[Concatenate[C, P], R],
+) -> Callable[Concatenate[Blocking[C], P], R]:
     """Wrap a plain method of the asyncio client, so that it runs in the client's thread."""
 
     @wraps(method)
@@ -242,7 +242,7 @@ class Producer(Blocking[AsyncProducer]):
             inbox.cut_off()
         await end()
 
-    async def _empty_inbox_and(self, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
+    async def _empty_inbox_and[R](self, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
         if (inbox := self._inbox) is not None:
             inbox.empty()
         return await work()
@@ -389,7 +389,7 @@ class Producer(Blocking[AsyncProducer]):
             raise
 
 
-class Processing(Blocking[AnyConsumer]):
+class Processing[C: AsyncConsumer | AsyncShareConsumer](Blocking[C]):
     """A blocking client that has ``process``."""
 
     _is_closing = False
@@ -424,7 +424,7 @@ class Processing(Blocking[AnyConsumer]):
 
 
 @described_like(client.Consumer)
-class Consumer(Processing[AsyncConsumer], Generic[K, V]):
+class Consumer[K = bytes, V = bytes](Processing[AsyncConsumer]):
     """Reads records from topics. See `walrusmq.client.Consumer`.
 
     >>> with Producer("localhost:9092") as producer, Consumer("localhost:9092", "guests") as consumer:
@@ -544,7 +544,7 @@ class Consumer(Processing[AsyncConsumer], Generic[K, V]):
 
 
 @described_like(client.ShareConsumer)
-class ShareConsumer(Processing[AsyncShareConsumer], Generic[K, V]):
+class ShareConsumer[K = bytes, V = bytes](Processing[AsyncShareConsumer]):
     """A worker in a share group. See `walrusmq.client.ShareConsumer`."""
 
     @arguments_of(AsyncShareConsumer)

@@ -1,7 +1,5 @@
 """Makes a CA, and certificates for the nodes and clients of a small cluster. Needs the ``certificates`` extra."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re
@@ -187,7 +185,7 @@ class _Issuer:
             self._write(path, key.private_bytes(*form), 0o600)
         try:
             return serialization.load_pem_private_key(shared_files.read_bytes(path), None)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise CertificateError(f"{path} isn't a private key in PEM format without a password") from None
 
     def _sign(self, builder: x509.CertificateBuilder, key: Any, path: Path) -> None:

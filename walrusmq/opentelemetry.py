@@ -1,7 +1,5 @@
 """OpenTelemetry spans for the clients. Needs the ``opentelemetry`` extra."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
@@ -23,7 +21,7 @@ except ModuleNotFoundError as error:
 MAX_LINKS = 128
 """The limit on links in a batch's span. By default, the SDK drops any beyond it."""
 
-Attributes = dict[str, str | int | bool]
+type Attributes = dict[str, str | int | bool]
 
 
 class Tracing:

@@ -1,7 +1,5 @@
 """Fixtures for pytest. Each pytest run imports this file, so it imports nothing until a fixture is asked for."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from importlib.machinery import PathFinder
@@ -78,7 +76,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)  # a wrapper begins even before the other plugins' tryfirst hooks
-def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, Any, None]:
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, Any]:
     """Apply the options before a conftest.py or a plugin loads the application, which may use Kafka right away."""
     _apply_options(early_config, early_config.known_args_namespace)
     yield
@@ -214,7 +212,7 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)  # the newer kind of wrapper would break every run of an older pytest
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any]:
     """Show the broker's log, topics and groups when a test fails. Note the crash tests that it has passed."""
     if (log := getattr(sys.modules.get("walrusmq.testing.process.child"), "LOG", None)) is not None:
         item.add_report_section(call.when, "walrus log", log.unreported())

@@ -1,7 +1,5 @@
 """Polls all nodes for the offsets of their partitions and groups, for the overview page and ``/metrics/kafka``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from copy import copy
@@ -43,7 +41,7 @@ RETRY_PAUSES_S = (0.01, 0.04, 0.15, 0.4)
 PARTITIONS_PER_REQUEST = 1_000
 """Each may have 20 samples, and a response is encoded in one step."""
 
-PartitionKey = tuple[bytes, int]
+type PartitionKey = tuple[bytes, int]
 """A topic's id, and an index."""
 
 
@@ -302,7 +300,7 @@ class ClusterActivity:
             response: DescribeRecordTimesResponse = await self._call_peer(
                 node_id, request, TIMEOUT_MS + self._extra_timeout_ms, self._own.record_times
             )
-        except (TransportError, KafkaError):
+        except TransportError, KafkaError:
             return DescribeRecordTimesResponse()
         return response
 

@@ -3,8 +3,6 @@
 That tells when records arrived. Their timestamps can't, because producers choose them.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import TYPE_CHECKING
 
@@ -24,7 +22,7 @@ SAMPLE_S = 5.0
 KEPT_S = 100.0
 """A little more than ``findings/arrivals.py`` looks back. It limits a partition to about 20 samples."""
 
-Sample = tuple[float, int]
+type Sample = tuple[float, int]
 """A monotonic time, and a partition's high watermark at that time."""
 
 

@@ -4,8 +4,6 @@ Otherwise a consumer that has read everything would still show a lag. A consumer
 in which a few markers hardly matter. Only batch headers are read, and each of them once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -118,9 +116,7 @@ class HiddenOffsets:
             return False
 
 
-def _batches(
-    partition: Partition, files: Files, offset: int, max_bytes: int
-) -> Generator[tuple[BatchHeader, bool], None, None]:
+def _batches(partition: Partition, files: Files, offset: int, max_bytes: int) -> Generator[tuple[BatchHeader, bool]]:
     """Yield the batch headers of one read, each with whether read_committed consumers skip the batch."""
     records, aborts, _ = read_committed(partition, offset, max_bytes, True)
     if records is None:

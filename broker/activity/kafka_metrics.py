@@ -4,8 +4,6 @@ There may be tens of thousands of series. prometheus_client would block the even
 slice at a time.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.lag import OffsetSample, partition_lag, readings
 from walrusmq.broker.cluster.registration import advertised_addresses

@@ -1,7 +1,5 @@
 """Measures consumer groups' lag in records and in seconds, and logs when a group falls behind."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from heapq import nlargest

@@ -1,7 +1,5 @@
 """Reports this node's partitions, groups and health to whichever node serves the overview page or its metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from heapq import heappush, heappushpop, nlargest
 from itertools import islice
@@ -41,7 +39,8 @@ from walrusmq.runtime.work.background import import_missing
 if TYPE_CHECKING:
     from walrusmq.broker.activity.end_history import EndHistory
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
-    from walrusmq.broker.coordination.shards import S, Shards
+    from walrusmq.broker.coordination.effects import Shard
+    from walrusmq.broker.coordination.shards import Shards
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.group import Group
     from walrusmq.broker.groups.share.share_group import ShareGroup
@@ -304,7 +303,7 @@ class OwnActivity:
         return found
 
 
-def _covered(shards: Shards[S], listed: list[S]) -> ListedShards:
+def _covered[S: Shard](shards: Shards[S], listed: list[S]) -> ListedShards:
     """Those of the listed shards that have stayed here meanwhile."""
     return ListedShards(
         count=shards.log.count, indexes=[shard.index for shard in listed if shards.is_up_to_date(shard)]

@@ -1,7 +1,5 @@
 """Looks up when records were written. The node that holds a record reads its batch header, without unpacking."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import attrgetter
 
@@ -63,7 +61,7 @@ async def _time_in_held(held: LocalSegment, offset: int, store: SegmentStore) ->
     try:
         batch_range = await store.held.read(held, max(offset, held.segment.first_offset), 1)
         return parse_header(batch_range.records).max_timestamp
-    except (KafkaError, OSError):
+    except KafkaError, OSError:
         return UNKNOWN_TIME
 
 
@@ -92,5 +90,5 @@ def _header_at(partition: Partition, offset: int, files: Files) -> BatchHeader |
             return parse_header(files.pread(found.handle.fd, HEADER_BYTES, found.position))
         finally:
             found.handle.unpin()
-    except (KafkaError, OSError):
+    except KafkaError, OSError:
         return None

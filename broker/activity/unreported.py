@@ -1,7 +1,5 @@
 """Finds what the nodes' activity reports lack. A partition that moves while they are written may be in none of them."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A node's ports for Kafka clients: its listeners and its gateway, which get the same limits and rules."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

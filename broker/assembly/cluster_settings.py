@@ -1,7 +1,5 @@
 """Applies the metadata's settings to a node's own copy, and logs their changes and differences."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 

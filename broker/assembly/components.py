@@ -1,7 +1,5 @@
 """Builds the components of a node that take many arguments. Nothing here opens a file or a socket."""
 
-from __future__ import annotations
-
 import copy
 import os
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Starts a node's coordinators. Each is imported on first use, which keeps the start of a new node short."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Sets up SASL authentication, creates the first user, and warns about settings that lock every client out."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import AsyncExitStack

@@ -3,8 +3,6 @@
 The node logs warnings from these descriptions when it starts, and ``walrusmq doctor`` shows them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping
 

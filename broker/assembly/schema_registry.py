@@ -1,7 +1,5 @@
 """Starts a node's schema registry and its HTTP port. The registry's code is imported only when it is needed."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import OwnRegistry

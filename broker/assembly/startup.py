@@ -3,8 +3,6 @@
 Each step pushes its cleanup onto the node's exit stack. The *image* is the node's copy of the cluster's metadata.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ it has caught up with a controller that the other nodes have elected. But if the
 a majority, the whole cluster was restored or moved. The nodes with copies then vote too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -4,8 +4,6 @@ A command is committed once a majority has it; the other nodes find out a few mi
 to the client waits for them, so that a topic can be used through any node as soon as its creation is confirmed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from itertools import count

@@ -1,7 +1,5 @@
 """Notices that a node is about to advertise the address of a port which it has closed since its last registration."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 

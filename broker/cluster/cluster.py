@@ -3,8 +3,6 @@
 The *image* is the node's copy of the cluster's metadata. An *incarnation* is one registration of a node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

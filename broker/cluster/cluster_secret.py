@@ -3,8 +3,6 @@
 A node is *protected* if it uses logins, certificates or ACLs. Its internal port must then be closed to outsiders too.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable

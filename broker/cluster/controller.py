@@ -1,7 +1,5 @@
 """The controller's side of sessions: it answers heartbeats, and declares silent or crashed nodes dead."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -8,8 +8,6 @@ over, and their safety doesn't depend on leases. A node is declared crashed only
 such a firewall can register again, and communicate through ``relays``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -7,8 +7,6 @@ An idle node can't know that its disk hangs. So each voter must prove its health
 metadata log.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

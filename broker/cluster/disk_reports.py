@@ -1,7 +1,5 @@
 """Asks the nodes what a plan needs to know beyond the metadata: their disks, and the open segments that they lead."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Errors from joining or leaving a cluster."""
 
-from __future__ import annotations
-
 from walrusmq._pickling import PicklableError
 from walrusmq.consensus.errors import Outvoted as Outvoted
 from walrusmq.protocol.errors import ErrorCode, KafkaError

@@ -5,8 +5,6 @@ keep dialing its address. So a node with an empty folder and an explicit ``inter
 and joins the cluster of any peer that connects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 ``liveness`` decides when a silent node is dead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The controller's side of membership: it admits nodes, and chooses the voters."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from itertools import count

@@ -3,8 +3,6 @@
 While a node is marked, the other nodes take over its partitions and segments.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from typing import NamedTuple

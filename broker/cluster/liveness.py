@@ -8,8 +8,6 @@ Neither side has a clock, so the simulator can run them through any schedule. `N
 sessions.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ The lost nodes may have given out offsets, epochs and producer ids that this one
 treats the metadata like a restored backup.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Collection, Iterator

@@ -8,8 +8,6 @@ up (see ``abstention``). It keeps its term and its vote, so that it never follow
 A node that finds no cluster leaves its log unchanged.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tells whether a majority of the voters stays, or the whole cluster is stopping."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from typing import TYPE_CHECKING
 

@@ -11,8 +11,6 @@ all nodes have moved, they find each other through the ``join`` setting. If anot
 id, this one was started from a copy of its folder, and exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The multi-node components. They are loaded when another node first appears or is asked about."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The status of the cluster's nodes. Each node reports its own, and the controller reports their log positions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from enum import Enum

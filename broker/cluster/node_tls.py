@@ -4,8 +4,6 @@ The default depends on a node's version and listeners, and those change one node
 nodes without TLS, until each member's profile says that it has TLS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.broker.metadata.own_protections import NODE_TLS

@@ -9,8 +9,6 @@
 After a crash, the next start repeats the step that was interrupted.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from functools import partial

@@ -1,7 +1,5 @@
 """Calls other nodes over this node's connections, and checks who may send it messages."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The `PeerHandlers` that answer other nodes, and the types of a call. ``peer_calls`` makes the calls."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Protocol
 
@@ -10,15 +8,15 @@ from walrusmq.protocol.errors import InvalidRequest, KafkaError
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY
 from walrusmq.protocol.schema import schema_of
 
-SendRequest = Callable[[int, Any, float], Awaitable[Any]]
+type SendRequest = Callable[[int, Any, float], Awaitable[Any]]
 """Sends a request to any node, even this one, with a timeout in ms. Raises TransportError: NotSent, OutcomeUnknown."""
-PeerHandler = Callable[[Any, Peer], Awaitable[Any]]
+type PeerHandler = Callable[[Any, Peer], Awaitable[Any]]
 """Returns the response to a peer's request, or raises a KafkaError to refuse it."""
 
 
-StreamHandler = Callable[[Any, Peer, Callable[[Any], None]], None]
+type StreamHandler = Callable[[Any, Peer, Callable[[Any], None]], None]
 """See `Receiver.streamed`."""
-AnswerHere = Callable[[Any], Awaitable[Any]]
+type AnswerHere = Callable[[Any], Awaitable[Any]]
 """Returns this node's response to its own request, or raises a KafkaError."""
 
 

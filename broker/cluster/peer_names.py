@@ -5,8 +5,6 @@ resolves to the address at which the peer is connected. The candidates are the n
 container image, the result of a reverse lookup. The names are kept in a local file, and never in the metadata log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -4,8 +4,6 @@ The incarnation counts as live until its session ends (see ``liveness``). A regi
 addresses, and reports whether the node may have lost records (see ``runs``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ A failed link therefore isolates neither node: Raft messages, heartbeats and com
 chunks aren't, because they would delay the third node's other work.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -30,7 +28,7 @@ CALL_TIMEOUT_MS = 2_000
 MAX_MESSAGES_IN_FLIGHT = 64
 """The limit on Raft messages being relayed. More are dropped, and Raft resends what it needs."""
 
-Serve = Callable[[Any, Peer], Awaitable[Any]]
+type Serve = Callable[[Any, Peer], Awaitable[Any]]
 
 
 class Relays:

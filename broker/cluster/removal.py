@@ -8,8 +8,6 @@ single-server change. In between, the node serves no clients but keeps voting, b
 majority.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Set

@@ -4,8 +4,6 @@ The predecessor is the stopped node with the same ``advertised.listener``. Faili
 internal address. The advertised address comes first, because a container's internal address may change.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Set

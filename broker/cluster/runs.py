@@ -8,8 +8,6 @@ A node may crash between registering an id and storing it. So it first writes th
 finds a pending id uses that id again.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import uuid

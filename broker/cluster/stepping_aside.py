@@ -8,8 +8,6 @@
 A node that keeps its lease but can send batches to no other node, as with a wrong MTU, takes the same steps.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from math import inf

@@ -1,7 +1,5 @@
 """The cleaner compacts the partitions that this node leads, one at a time, the dirtiest first."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator

@@ -5,15 +5,13 @@ Each rewritten segment is a new *generation* of its log, which the other replica
 old one only when the metadata log records it, so a round can be interrupted at any moment.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from walrusmq.broker.compaction.store_limit import NO_LIMIT, StoreLimit
 from walrusmq.broker.metadata.commands import Confirmation, MarkCleaned
@@ -49,7 +47,6 @@ from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.cleaner")
 
-T = TypeVar("T")
 
 _start_of = attrgetter("first_offset")
 _end_of = attrgetter("end_offset")
@@ -406,7 +403,7 @@ class CompactionRounds:
                 return None
             try:
                 await self._record(partition, current, new, confirmed, pieces[:-1])
-            except (StaleCompaction, StaleMove, UnknownTopicId):
+            except StaleCompaction, StaleMove, UnknownTopicId:
                 await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
                 if len(pieces) > 1 and find_sealed(self._image, name) == current:  # another piece has changed
                     await self._changes.record(current, current.segment.holders)  # the other nodes drop their replicas
@@ -473,7 +470,7 @@ class CompactionRounds:
         """How many nodes must have a new generation before it counts."""
         return min_insync(self._image, self._image.partition(partition.topic_id, partition.index), partition.config)
 
-    async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
+    async def _read[T](self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
         """Run `work` on the thread.
 
         Raises _SegmentsGone if it fails because a segment has changed or is being repaired.

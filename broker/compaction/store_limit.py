@@ -1,7 +1,5 @@
 """How far compaction may go while the object store lacks some of a partition's segments."""
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A *shard* holds the state of one partition of a coordinator's topic, such as its
 queues *effects* instead, such as a write or a reply, and ``shards.py`` carries them out.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -81,7 +79,7 @@ class Work:
     steps: Steps[None]
 
 
-Effect = Reply | Write | Alarm | Send | Work
+type Effect = Reply | Write | Alarm | Send | Work
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,16 +1,14 @@
 """Goes through a node's shards for a listing of groups or transactions, and notes which of them it has covered."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
-from typing import Generic
 
-from walrusmq.broker.coordination.shards import S, Shards
+from walrusmq.broker.coordination.effects import Shard
+from walrusmq.broker.coordination.shards import Shards
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.errors import CoordinatorLoadInProgress
 
 
-class ShardListing(Generic[S]):
+class ShardListing[S: Shard]:
     """Both ends of a move wait for its outcome, so that exactly one of them lists the shard.
 
     A shard whose move begins later is left to its old node, which the client has asked at about the same time.

@@ -1,7 +1,5 @@
 """Compacts a coordinator's records in memory, and packs the result for ``snapshots.py``. It has no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 

@@ -3,8 +3,6 @@
 A key begins with an int16 that gives the record's type, and a value with an int16 that gives its version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from struct import Struct, error, iter_unpack

@@ -4,14 +4,12 @@ A *shard* is the in-memory state of one partition of the coordinator's topic. It
 queueing *effects* (``effects.py``). A *key* is a group id, a transactional id or the like, and belongs to one shard.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, Pause, Reply, Send, Shard, Work, Write
 from walrusmq.broker.coordination.records import UnknownRecord
@@ -43,8 +41,6 @@ LONGEST_LOAD_PAUSE_S = 5.0
 #: How long a request waits for its shard to load. librdkafka retries a commit only twice, then fails the caller.
 LOAD_WAIT_S = 1.0
 
-S = TypeVar("S", bound=Shard)
-
 
 class PendingMarkers(Protocol):
     """A transaction marker that is being sent to its partitions."""
@@ -52,10 +48,10 @@ class PendingMarkers(Protocol):
     def cancel(self) -> None: ...
 
 
-SendMarker = Callable[[Marker, Iterable[tuple[str, int]], Callable[[], None]], PendingMarkers]
+type SendMarker = Callable[[Marker, Iterable[tuple[str, int]], Callable[[], None]], PendingMarkers]
 
 
-class _Ownership(Generic[S]):
+class _Ownership[S: Shard]:
     """One period in which this node coordinates a partition, from the start of the load until the shard is dropped."""
 
     __slots__ = ("is_acting", "is_over", "is_writing_snapshot", "sendings", "shard", "snapshots", "waiting")
@@ -72,7 +68,7 @@ class _Ownership(Generic[S]):
         self.is_over = False
 
 
-class Shards(Generic[S]):
+class Shards[S: Shard]:
     """Has a loaded shard for each partition of one topic that this node leads.
 
     A shard always matches its log: if a write's outcome is unknown, the shard is dropped and loaded again. After each

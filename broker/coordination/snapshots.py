@@ -7,8 +7,6 @@ A snapshot is computed from the log alone, and the log stays complete without it
 may not match the log, can safely be ignored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from struct import Struct

@@ -3,8 +3,6 @@
 ``shards.py`` uses it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -1,7 +1,5 @@
 """Finds out how long records have waited for running groups, and how fast more arrive. ``findings/`` judges that."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

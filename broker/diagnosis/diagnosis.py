@@ -1,7 +1,5 @@
 """Gathers evidence from all nodes, and applies the rules in ``walrusmq/findings/``, for the page and ``doctor``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Finds the parts of a response that a move has made a node refuse, and replaces them with another node's answers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from copy import copy
 from operator import attrgetter
@@ -25,7 +23,7 @@ from walrusmq.runtime.timing.waits import Deferred
 MOVED = frozenset({ErrorCode.NOT_COORDINATOR, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS})
 _error_code = attrgetter("error_code")
 
-Forward = Callable[[Any, Context], Awaitable[Any]]
+type Forward = Callable[[Any, Context], Awaitable[Any]]
 
 
 def is_refused(request: Any, response: Outcome) -> Steps[bool]:

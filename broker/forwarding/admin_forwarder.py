@@ -4,8 +4,6 @@ A request first waits for a move that is under way. Then this node's handler ans
 refuse something, the request goes one hop further. ``admin_rules`` says which APIs are treated so.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -33,9 +31,9 @@ COMMIT_TIMEOUT_S = 1.0
 QUEUED_COMMITS_S = 5.0
 OFFSET_FETCH_KEY = 9
 
-Place = tuple[str, int]
+type Place = tuple[str, int]
 """A partition whose leader must answer a part of a request: its topic's name, and its index."""
-Forwarded = ToLeaders | ToCoordinators
+type Forwarded = ToLeaders | ToCoordinators
 
 
 def follow_moves(route: Route, rule: Forwarded | OfMember) -> None:

@@ -3,8 +3,6 @@
 An API that isn't in `AFTER_MOVE` can't be served.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import Enum
 from operator import attrgetter

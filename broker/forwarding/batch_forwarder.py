@@ -18,8 +18,6 @@ same leader and the same senders. The response waits for the slowest part, so mi
 another.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter, defaultdict, deque
@@ -65,7 +63,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.partitions")
 
-IsFailingOver = Callable[["PartitionImage"], bool]
+type IsFailingOver = Callable[[PartitionImage], bool]
 """See `FailoverWaits.is_under_way`."""
 
 MAX_PARTITIONS = 64
@@ -94,10 +92,10 @@ MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_
 UNKNOWN_OUTCOMES = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
 """Errors for a batch that a failover may keep or drop."""
 
-Key = tuple[bytes, int]
+type Key = tuple[bytes, int]
 """Topic id and partition."""
-Outcome = Appended | KafkaError
-_Answer = HandOverBatchesResponse | PartitionOutcomes
+type Outcome = Appended | KafkaError
+type _Answer = HandOverBatchesResponse | PartitionOutcomes
 """A leader's response to one part."""
 
 

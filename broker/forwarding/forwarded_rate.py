@@ -1,7 +1,5 @@
 """Detects a busy client among those whose requests this node forwards to a partition's new leader."""
 
-from __future__ import annotations
-
 #: A client is busy once this much was forwarded for it within `BUSY_S`. Only then is a redirect worth its price: a
 #: pause, two warnings in a Java producer's log, or a risk to the order of batches that aren't idempotent.
 BUSY_BYTES = 1 << 23

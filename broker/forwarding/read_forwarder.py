@@ -1,7 +1,5 @@
 """Forwards reads and admin requests for clients of a former leader or coordinator. It reuses the gateway's code."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

@@ -9,8 +9,6 @@ request's version is no proof that the client copes: @platformatic/kafka sends F
 response. kafka-python's consumer gets the error too, because it copes better with that than with forwarding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 
@@ -21,7 +19,7 @@ from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 
-Entry = tuple[PartitionKey, Any]
+type Entry = tuple[PartitionKey, Any]
 """A partition, and what a request or a response says about it."""
 
 NO_EPOCH = -1

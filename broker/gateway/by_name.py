@@ -1,7 +1,5 @@
 """Requests about groups and nodes: they go to a group's coordinator, to the node that they name, or to all nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Hashable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Requests about partitions: each goes to its leader, and is retried if the partition has moved."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
@@ -16,7 +14,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
 from walrusmq.runtime.timing.time_slicer import Steps
 
-Refusal = Callable[[PartitionKey], ErrorCode | None]
+type Refusal = Callable[[PartitionKey], ErrorCode | None]
 """Returns the error if the client may not use a partition. It is for checks that no guard has already made."""
 
 

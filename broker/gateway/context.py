@@ -1,7 +1,5 @@
 """What handlers know about a client of the gateway: the one broker that it sees, and how to ask nodes on its behalf."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

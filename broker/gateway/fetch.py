@@ -4,8 +4,6 @@ The client's fetch session stays on this node, so it survives whatever happens t
 between requests. A fetch that still waits at another leader ends when the next request arrives on the same connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any

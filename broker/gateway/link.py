@@ -4,8 +4,6 @@ A link begins with a *greeting*, an ApiVersions request that confirms the node's
 that, requests are pipelined, and answered in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
@@ -80,7 +78,7 @@ class NoResponse(NamedTuple):
     """Whether the node may have acted on the request."""
 
 
-Done = Callable[[memoryview | NoResponse], None]
+type Done = Callable[[memoryview | NoResponse], None]
 """Receives the response frame without its size prefix, and may keep it."""
 
 

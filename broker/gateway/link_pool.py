@@ -3,8 +3,6 @@
 The gateway has one `LinkPool`. Another serves the clients of the ordinary ports that still ask a former leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The gateway's port: a listener like the node's own, whose handlers forward what other nodes have to answer."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -32,7 +30,7 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.work.tasks import SharedWork
 
-Forward = Callable[[Any, Any], Awaitable[Outcome]]
+type Forward = Callable[[Any, Any], Awaitable[Outcome]]
 """Answers a request by asking other nodes, in place of the request's usual handler.
 
 It gets a `GatewayContext`, or only a `ForwardingContext` if a former leader or coordinator calls it.

@@ -5,8 +5,6 @@ connection: the producer has since used a newer one. Behind the gateway, the coo
 which may have been opened in another order. So the gateway applies the same rule to its clients' connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from walrusmq.runtime.limits.bounded_dict import BoundedDict

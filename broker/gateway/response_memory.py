@@ -5,8 +5,6 @@ limit. So a *link* (a connection to a node) reserves memory here before it reads
 the response stays with the node that sends it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 

@@ -7,8 +7,6 @@ request, because the locks could expire meanwhile. When one node has records, th
 and all answers go into the same response.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections import defaultdict
@@ -48,7 +46,7 @@ from walrusmq.runtime.work.tasks import start_task
 #: waits this long for each leader in turn.
 WAIT_PER_LEADER_MS = 50
 
-_Verdicts = dict[PartitionKey, list[Any]]
+type _Verdicts = dict[PartitionKey, list[Any]]
 """The batches of acknowledgements for each partition."""
 
 

@@ -1,7 +1,5 @@
 """Requests about transactions: they go to the coordinator of their transactional id, or to all nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from functools import partial
 from typing import Any

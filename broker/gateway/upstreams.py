@@ -4,8 +4,6 @@ Requests have no timeout here, because a JoinGroup may legitimately wait for min
 pending requests gets probed. If it stays silent, or the cluster declares it dead, its requests fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from walrusmq.broker.cluster.registration import listener_keys, network_key

@@ -1,7 +1,5 @@
 """The causes of a rebalance, as groups of all kinds report them. ``rebalances.py`` logs and keeps them."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple, Protocol
 

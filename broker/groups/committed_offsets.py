@@ -3,8 +3,6 @@
 The offsets themselves are in *shards* (``shard.py``), one for each partition of ``__consumer_offsets``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

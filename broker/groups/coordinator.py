@@ -4,8 +4,6 @@ Groups live in *shards*, one for each partition of ``__consumer_offsets``. A gro
 such as writes and replies, so a handler must pass the group to `GroupCoordinator.act` after calling it.
 """
 
-from __future__ import annotations
-
 import logging
 import uuid
 from collections.abc import Iterable

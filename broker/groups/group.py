@@ -1,7 +1,5 @@
 """The interface through which ``shard.py`` uses classic, consumer and share groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Any, Protocol

@@ -11,8 +11,6 @@ Every step is stored before the reset is answered, so a new coordinator refuses 
 interrupted can be repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 
 from walrusmq.broker.coordination.effects import Reply, Write

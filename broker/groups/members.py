@@ -1,7 +1,5 @@
 """The members of classic groups, and the limits on memory and names that apply to all types of group."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -45,7 +43,7 @@ MAX_NAME_LENGTH = 1000
 CONSUMER_PROTOCOL_TYPE = "consumer"
 """The one protocol type whose metadata the broker can read."""
 
-Protocols = list[tuple[str, bytes]]
+type Protocols = list[tuple[str, bytes]]
 """Names and metadata of the assignment protocols that a member supports, the preferred one first."""
 
 

@@ -1,7 +1,5 @@
 """Committed offsets: their in-memory form, their expiry, and their record format."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
@@ -35,7 +33,7 @@ OFFSET_VERSION = 4
 EXPIRING_OFFSET_VERSION = 1
 GROUP_VERSION = 3
 
-TopicPartition = tuple[str, int]
+type TopicPartition = tuple[str, int]
 
 
 class CommittedOffset(NamedTuple):
@@ -62,7 +60,7 @@ class CommittedOffset(NamedTuple):
         return self.commit_ms if self.first_commit_ms < 0 else self.first_commit_ms
 
 
-OffsetsByTopic = Mapping[str, Mapping[int, CommittedOffset]]
+type OffsetsByTopic = Mapping[str, Mapping[int, CommittedOffset]]
 """The offsets of one group, by topic and partition."""
 
 

@@ -1,7 +1,5 @@
 """The offsets that open transactions have committed. They take effect when the transaction's commit marker arrives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

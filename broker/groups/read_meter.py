@@ -1,7 +1,5 @@
 """Measures how fast a group's commits advance in a topic. No I/O and no clock."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 SPAN_MS = 20_000

@@ -3,8 +3,6 @@
 This is in memory only, so a group's history stays behind when another node becomes its coordinator.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ once more as if from outside the group, which an empty group accepts. So a reset
 the members, and of those that had dropped out before. It stands until as many members have joined again.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter, deque
 from collections.abc import Callable, Collection

@@ -4,8 +4,6 @@ A shard has no I/O. It queues *effects*, such as writes and replies, which ``coo
 change to offsets is written first, and applied in memory once it is acknowledged. Its reply is None or a KafkaError.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial

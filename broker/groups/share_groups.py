@@ -3,12 +3,9 @@
 A *state* is a group's stored progress in one partition.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import TypeVar
 
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.groups.assigned.assignors import PartitionId
@@ -23,10 +20,9 @@ from walrusmq.runtime.work.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.groups")
 
-T = TypeVar("T")
 
-Changed = Callable[[ShareState | KafkaError], None]
-TellLeaders = Callable[[str, Mapping[PartitionId, ShareState]], Awaitable[None]]
+type Changed = Callable[[ShareState | KafkaError], None]
+type TellLeaders = Callable[[str, Mapping[PartitionId, ShareState]], Awaitable[None]]
 """Tells the partitions' leaders that these states of a group were reset or deleted."""
 
 _DROPPED = NotCoordinator("this node no longer coordinates the group")
@@ -57,7 +53,7 @@ class ShareGroups:
             raise GroupIdNotFound(f"Group {group_id} {'not found' if group is None else 'is not a share group'}.")
         return group
 
-    async def run(self, group: ShareGroup, steps: Steps[T]) -> T:
+    async def run[T](self, group: ShareGroup, steps: Steps[T]) -> T:
         """Run a request of a group that was just looked up, and return its result once that is stored."""
         shard = self._shards.of(group.group_id)
         to = self._submit(shard, group, steps)

@@ -5,8 +5,6 @@ it, which fences earlier leaders, and then writes updates. The coordinator tells
 because an administrator has reset or deleted it. It also asks leaders for their end offsets, to compute the lag.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict
@@ -179,7 +177,11 @@ class ShareStore:
                 silent.add(node_id)
                 return
             in_flight = response.in_flight or [UNKNOWN] * len(some)
-            answers = zip(some, map(Ends, response.log_start_offsets, response.high_watermarks, in_flight), strict=True)
+            answers = zip(
+                some,
+                map(Ends, response.log_start_offsets, response.high_watermarks, in_flight, strict=False),
+                strict=True,
+            )
             found.update((partition, ends) for partition, ends in answers if ends.high_watermark != UNKNOWN)
 
         async for batch in self._slicer.each(batches(list(partitions), MAX_PARTITIONS)):

@@ -5,8 +5,6 @@ member would never expire, and would keep its partitions. So each *shard* (parti
 one record with the deadlines of its silent members. There is no I/O and no clock here.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Mapping

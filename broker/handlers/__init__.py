@@ -8,8 +8,6 @@
 - ``steps``: code that a few related request types have in common.
 """
 
-from __future__ import annotations
-
 #: The module that serves each API, by the API's key. It is imported on the first request, to keep startup fast.
 HANDLER_MODULES: dict[int, str] = {
     0: f"{__name__}.produce",

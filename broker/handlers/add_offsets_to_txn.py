@@ -1,7 +1,5 @@
 """AddOffsetsToTxn: add a group's partition of ``__consumer_offsets`` to a producer's transaction (KIP-98)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, WRITE, on_group, on_transactional_id
 from walrusmq.broker.handlers.steps.transaction_requests import client_of, code_of, coordinator_for

@@ -1,7 +1,5 @@
 """AddPartitionsToTxn: add partitions to a producer's transaction, or verify that it has them (KIP-98, KIP-890)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from walrusmq.broker.handlers.context import Context
@@ -24,7 +22,7 @@ from walrusmq.runtime.timing.time_slicer import Steps
 FIRST_VERSION_WITH_FENCED = 2
 FIRST_VERSION_WITH_SEVERAL = 4
 
-Code = Callable[[str, int], int]
+type Code = Callable[[str, int], int]
 """Gives the error code for a topic's name and a partition's index."""
 
 

@@ -1,7 +1,5 @@
 """AlterClientQuotas: set or remove the byte rates of users and client ids (KIP-546)."""
 
-from __future__ import annotations
-
 import math
 
 from walrusmq.broker.handlers.alter_configs import PROPOSAL_TIMEOUT_MS

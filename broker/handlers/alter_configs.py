@@ -1,7 +1,5 @@
 """AlterConfigs: replace the configs of topics, nodes and groups (KIP-133, KIP-226)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ moves the older, sealed segments in the background. If a single node is assigned
 the response is sent.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from walrusmq.broker.handlers.context import Context, Services

@@ -1,7 +1,5 @@
 """AlterReplicaLogDirs: move replicas to another data folder (KIP-113). A node has only one, so nothing ever moves."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER, in_handler
 from walrusmq.broker.partitions.partition_sizes import replica_size_of
@@ -14,7 +12,7 @@ from walrusmq.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirTopicResult,
 )
 
-Outcomes = dict[str, dict[int, int]]
+type Outcomes = dict[str, dict[int, int]]
 """An error code for each topic name and partition index."""
 
 

@@ -1,7 +1,5 @@
 """AlterShareGroupOffsets: set the start offsets of a share group without members, creating it if needed (KIP-932)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
 from walrusmq.broker.groups.share.share_state import NO_OFFSET
@@ -18,7 +16,7 @@ from walrusmq.protocol.messages.alter_share_group_offsets import (
 )
 from walrusmq.runtime.timing.time_slicer import batches
 
-Accepted = tuple[PartitionId, int, AlterShareGroupOffsetsResponsePartition]
+type Accepted = tuple[PartitionId, int, AlterShareGroupOffsetsResponsePartition]
 """A partition, its new start offset, and its part of the response."""
 
 

@@ -4,8 +4,6 @@ WalrusMQ gives a user both SCRAM credentials, but Kafka's tools name only one. S
 other is changed or deleted. Otherwise the old password would still log in.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 
@@ -38,7 +36,7 @@ MAX_CHANGES = 10_000
 #: How our own client names itself in ApiVersions.
 OWN_SOFTWARE = "walrusmq"
 
-Change = ScramCredentialDeletion | ScramCredentialUpsertion
+type Change = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
 def _build_refusal(

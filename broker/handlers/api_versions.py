@@ -1,7 +1,5 @@
 """ApiVersions: list the supported APIs, and check that the client reached the right node (KIP-35, KIP-511, KIP-584)."""
 
-from __future__ import annotations
-
 import re
 
 from walrusmq.broker.handlers import HANDLER_MODULES
@@ -117,7 +115,7 @@ async def _client_of(gateway_id: int, token: bytes, context: Context) -> Client 
         request = IdentifyClientRequest(token=token, binding=binding)
         async with node.gateway_tokens.checks:
             response = await node.cluster.call(gateway_id, request, IDENTIFY_TIMEOUT_MS)
-    except (TransportError, KafkaError):
+    except TransportError, KafkaError:
         return None
     return Client(response.principal, response.host)
 

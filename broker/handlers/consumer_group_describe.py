@@ -1,9 +1,6 @@
 """ConsumerGroupDescribe: state, members and assignments of groups with the consumer protocol (KIP-848)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from walrusmq.broker.groups.consumer import consumer_requests
 from walrusmq.broker.groups.consumer.consumer_requests import refused_description
@@ -24,8 +21,6 @@ from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRe
 #: The size of a partition index in the response.
 INDEX_BYTES = 4
 
-Described = TypeVar("Described", DescribedGroup, DescribedShareGroup)
-
 
 @handles(ConsumerGroupDescribeRequest, needs=each_name(DESCRIBE, GROUP))
 async def consumer_group_describe(
@@ -38,7 +33,7 @@ async def consumer_group_describe(
     return ConsumerGroupDescribeResponse(groups=await describe_each(request, context, _describe, refused_description))
 
 
-async def describe_each(
+async def describe_each[Described: (DescribedGroup, DescribedShareGroup)](
     request: ConsumerGroupDescribeRequest | ShareGroupDescribeRequest,
     context: Context,
     describe: Callable[[str, Context, ResponseSize], Awaitable[Described]],

@@ -1,7 +1,5 @@
 """ConsumerGroupHeartbeat: a member joins, stays in or leaves its group, and learns its partitions (KIP-848)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.assigned.consumer_members import JOIN_EPOCH
 from walrusmq.broker.groups.assigned.subscriptions import Viewer
 from walrusmq.broker.groups.consumer import consumer_requests

@@ -1,7 +1,5 @@
 """A request's context, and the node services that handlers may use."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -59,7 +57,7 @@ if TYPE_CHECKING:
 MAX_PRODUCE_KINDS = 4
 """How many prefixes of Produce requests a connection caches. This keeps them under 10 KB."""
 
-ProduceKind = tuple[str | bytes, int, int, str | None]
+type ProduceKind = tuple[str | bytes, int, int, str | None]
 """What the requests of one fast path have in common: the topic's name or id, acks, timeout and transactional id."""
 
 

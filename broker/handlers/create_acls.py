@@ -1,7 +1,5 @@
 """CreateAcls: add access rules (KIP-140)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.acl_checks import NO_AUTHORIZER, UNKNOWN, refuse_unknown

@@ -1,7 +1,5 @@
 """CreatePartitions: give topics more partitions, or with ``validate_only`` say what would happen (KIP-195)."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from walrusmq.broker.handlers.context import Context

@@ -1,7 +1,5 @@
 """CreateTopics: create topics, or with ``validate_only`` say what would happen (KIP-4, KIP-464, KIP-525)."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from walrusmq.broker.handlers.context import Context, Services

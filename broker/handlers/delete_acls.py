@@ -1,7 +1,5 @@
 """DeleteAcls: remove the access rules that match filters (KIP-140)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.acl_checks import (

@@ -1,7 +1,5 @@
 """DeleteGroups: delete empty groups and their offsets (KIP-229)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DELETE, GROUP, each_name
 from walrusmq.broker.handlers.steps.audit import audit

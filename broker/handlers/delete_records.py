@@ -1,7 +1,5 @@
 """DeleteRecords: advance the start offsets of partitions (KIP-107)."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import NamedTuple

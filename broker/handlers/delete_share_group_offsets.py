@@ -1,7 +1,5 @@
 """DeleteShareGroupOffsets: make a share group without members forget its progress in topics (KIP-932)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DELETE, READ, each_topic, on_group
 from walrusmq.broker.handlers.steps.audit import audit

@@ -1,7 +1,5 @@
 """DeleteTopics: delete topics by name or, in version 6 and later, by id (KIP-4, KIP-516)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """DescribeAcls: the access rules that match a filter (KIP-140)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context

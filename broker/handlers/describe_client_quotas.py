@@ -1,7 +1,5 @@
 """DescribeClientQuotas: the quotas that match a filter (KIP-546)."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq.broker.handlers.context import Context

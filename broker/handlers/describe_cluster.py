@@ -1,7 +1,5 @@
 """DescribeCluster: the nodes of the cluster, for admin clients (KIP-700, KIP-919)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
 from walrusmq.broker.handlers.cluster_view.replica_details import add_replicas, count_and_survey
 from walrusmq.broker.handlers.context import Context

@@ -1,7 +1,5 @@
 """DescribeConfigs: the configs of topics, groups and this node, each with its value and where it comes from."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import DESCRIBE_CONFIGS, each_config_resource
 from walrusmq.broker.handlers.guards.response_sizes import ResponseSize

@@ -1,7 +1,5 @@
 """DescribeGroups: state and members of classic groups (KIP-40, KIP-1043)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.classic.group_messages import describe_group
 from walrusmq.broker.groups.members import GroupState

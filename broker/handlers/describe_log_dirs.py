@@ -1,7 +1,5 @@
 """DescribeLogDirs: each partition's disk usage, and the free space (KIP-113, KIP-827)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

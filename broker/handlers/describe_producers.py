@@ -1,7 +1,5 @@
 """DescribeProducers: the producers that partitions remember, with their open transactions (KIP-664)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, each_topic
 from walrusmq.broker.metadata.topics import missing_topic

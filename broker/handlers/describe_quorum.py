@@ -1,7 +1,5 @@
 """DescribeQuorum: the members of the metadata log, and their positions in it (KIP-595, KIP-836, KIP-853)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.metadata.topics import METADATA_LOG_NAME

@@ -1,7 +1,5 @@
 """DescribeShareGroupOffsets: where share groups stand in their partitions, and their lag (KIP-932, KIP-1226)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
@@ -25,7 +23,7 @@ from walrusmq.protocol.messages.describe_share_group_offsets import (
 
 FIRST_VERSION_WITH_LAG = 1
 
-States = Mapping[bytes, Mapping[int, ShareState]]
+type States = Mapping[bytes, Mapping[int, ShareState]]
 
 
 @handles(DescribeShareGroupOffsetsRequest, needs=in_handler("DESCRIBE on each group and each topic"))

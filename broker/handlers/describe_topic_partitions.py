@@ -1,7 +1,5 @@
 """DescribeTopicPartitions: topics and their partitions by name, page by page (KIP-966)."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from operator import attrgetter
 

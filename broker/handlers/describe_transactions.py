@@ -1,7 +1,5 @@
 """DescribeTransactions: the producer and the latest transaction of transactional ids (KIP-664)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TOPIC, TRANSACTIONAL_ID, each_name
 from walrusmq.broker.handlers.guards.response_sizes import ResponseSize

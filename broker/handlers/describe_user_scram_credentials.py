@@ -1,7 +1,5 @@
 """DescribeUserScramCredentials: which credentials users have, without their secrets (KIP-554)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.metadata.users import Users

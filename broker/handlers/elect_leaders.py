@@ -1,7 +1,5 @@
 """ElectLeaders: move partitions to their preferred leaders, or elect leaders for leaderless partitions (KIP-460)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """EndTxn: commit or abort a producer's transaction (KIP-98, KIP-890)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import WRITE, on_transactional_id

@@ -13,8 +13,6 @@ Versions 4 to 18 are served. Version 7 adds sessions (KIP-227), 9 the leader epo
 address of a new leader (KIP-951).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
@@ -53,7 +51,7 @@ SHORT_STEPS = 400
 #: How long a follower holds a response back for a leader's high watermark. It then sends the consumer to that leader.
 WATERMARKS_WAIT_S = 0.5
 
-Answer = FetchResponse | Coroutine[Any, Any, FetchResponse]
+type Answer = FetchResponse | Coroutine[Any, Any, FetchResponse]
 """A response, or a coroutine that gets it from other nodes or builds it in slices."""
 
 

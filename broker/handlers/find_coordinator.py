@@ -1,7 +1,5 @@
 """FindCoordinator: which node coordinates a group or a transactional id, for one key or for several (KIP-699)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of
 from walrusmq.broker.handlers.context import Context

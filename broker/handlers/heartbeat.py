@@ -1,7 +1,5 @@
 """Heartbeat: keep a group member's session alive."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup

@@ -1,7 +1,5 @@
 """IncrementalAlterConfigs: change single configs of topics, nodes and groups (KIP-339)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.alter_configs import alter_resources
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource

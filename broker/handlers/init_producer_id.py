@@ -1,7 +1,5 @@
 """InitProducerId: give an idempotent or transactional producer its id and epoch (KIP-98, KIP-360)."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any
 

@@ -1,7 +1,5 @@
 """JoinGroup: a member joins its group's next generation (KIP-62, KIP-345, KIP-394)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.classic.group_messages import refused_join

@@ -1,7 +1,5 @@
 """LeaveGroup: remove a member immediately. Since version 3, a request may name several (KIP-345)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group

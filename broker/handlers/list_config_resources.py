@@ -1,7 +1,5 @@
 """ListConfigResources: list the resources with configs (KIP-1142). Version 0 lists only metrics subscriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from walrusmq.broker.handlers.context import Context

@@ -1,7 +1,5 @@
 """ListGroups: the groups that this node coordinates (KIP-518, KIP-848)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, DESCRIBE, GROUP, in_handler

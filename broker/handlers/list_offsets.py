@@ -1,7 +1,5 @@
 """ListOffsets: look up an offset by time, or a special one such as earliest, latest or largest timestamp."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 
 from walrusmq.broker.forwarding.stale_clients import epoch_to_check, forward_refused
@@ -45,7 +43,7 @@ ISOLATION_LEVELS = (READ_UNCOMMITTED, READ_COMMITTED)
 #: How many partitions are answered between two looks at the clock.
 PARTITIONS_PER_STEP = 16
 
-OffsetResult = tuple[int, int, int]
+type OffsetResult = tuple[int, int, int]
 """The timestamp if the lookup was by time, the offset, and its leader epoch. -1 means none."""
 NOTHING = (-1, -1, -1)
 

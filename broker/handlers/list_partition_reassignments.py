@@ -1,7 +1,5 @@
 """ListPartitionReassignments: the reassignments in progress (KIP-455). The cluster's automatic moves aren't listed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from walrusmq.broker.handlers.context import Context

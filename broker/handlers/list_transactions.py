@@ -1,7 +1,5 @@
 """ListTransactions: the transactional ids that this node coordinates (KIP-664, KIP-994, KIP-1152)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.coordination.listing import ShardListing
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TRANSACTIONAL_ID, in_handler

@@ -1,10 +1,8 @@
 """Metadata: the nodes and the partition leaders. Creates missing topics if that is allowed."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Coroutine, Iterable
-from typing import Any, TypeAlias
+from typing import Any
 
 from walrusmq.broker.forwarding.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.handlers.cluster_view.addresses import (
@@ -62,7 +60,7 @@ AUTO_CREATE_TIMEOUT_MS = 10_000
 #: ones.
 MIN_PARTITIONS_TO_KEEP = 200
 
-Answer: TypeAlias = MetadataResponse | EncodedResponse
+type Answer = MetadataResponse | EncodedResponse
 
 
 @handles(MetadataRequest, needs=in_handler("DESCRIBE on each topic, and CREATE on it or on the cluster to create it"))

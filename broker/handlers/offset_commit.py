@@ -3,8 +3,6 @@
 TxnOffsetCommit checks and stores its offsets with the same functions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Sequence
@@ -71,8 +69,8 @@ MAX_LOGGED_OFFSETS = 5
 MAX_LIVE_TOPICS = 2000
 
 
-AnyCommit = OffsetCommitRequest | TxnOffsetCommitRequest
-AnyPartition = OffsetCommitRequestPartition | TxnOffsetCommitRequestPartition
+type AnyCommit = OffsetCommitRequest | TxnOffsetCommitRequest
+type AnyPartition = OffsetCommitRequestPartition | TxnOffsetCommitRequestPartition
 
 
 class AcceptedOffset(NamedTuple):

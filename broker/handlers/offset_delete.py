@@ -1,7 +1,5 @@
 """OffsetDelete: delete a group's offsets for topics that it isn't subscribed to (KIP-496)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.handlers.context import Context, Services

@@ -1,7 +1,5 @@
 """OffsetFetch: groups' committed offsets, for some partitions or all (KIP-709, KIP-848)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

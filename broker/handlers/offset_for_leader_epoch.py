@@ -1,7 +1,5 @@
 """OffsetForLeaderEpoch: where a leader epoch ended, for consumers that check for truncation (KIP-320)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.forwarding.stale_clients import Entry, epoch_to_check, epoch_to_end, forward_refused
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER_ACTION, DESCRIBE, each_topic

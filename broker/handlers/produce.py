@@ -19,8 +19,6 @@ Versions 3 to 13 are served. Version 7 adds zstd (KIP-110), 10 the address of a 
 partition to its transaction (KIP-890), and 13 names topics by id (KIP-516).
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from functools import partial
 from itertools import islice
@@ -87,7 +85,7 @@ MAX_CACHED_ID_LENGTH = 256
 #: The limit on record errors per response. A small request can have millions of them.
 MAX_RECORD_ERRORS = 100
 
-ProduceOutcome = ProduceResponse | Unanswered | Deferred
+type ProduceOutcome = ProduceResponse | Unanswered | Deferred
 """A response, or `Unanswered` for acks=0. While batches are still waiting, it is a `Deferred` of one of those."""
 
 

@@ -1,7 +1,5 @@
 """RenewDelegationToken: refused, because there are no delegation tokens (KIP-48)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
 from walrusmq.broker.handlers.steps.token_refusals import no_time, refusal_for

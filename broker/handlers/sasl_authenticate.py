@@ -1,7 +1,5 @@
 """SaslAuthenticate: one step of a login (KIP-152). The last response says how long the session lasts (KIP-368)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles

@@ -1,7 +1,5 @@
 """SaslHandshake: a client chooses a mechanism, for its first login or to renew its session (KIP-43, KIP-368)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_PERMISSIONS
 from walrusmq.broker.server.handling import Outcome, Route, fast_path, handles

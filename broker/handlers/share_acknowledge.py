@@ -1,7 +1,5 @@
 """ShareAcknowledge: accept, release or reject a share group's records, or renew their locks (KIP-932)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.steps.share_requests import NEEDS, Outcomes, add_leader_hint, begin, endpoints
 from walrusmq.broker.server.handling import handles

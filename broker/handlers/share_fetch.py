@@ -1,7 +1,5 @@
 """ShareFetch: acknowledge records, then acquire more, or wait for more (KIP-932)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """ShareGroupDescribe: state, members and assignments of share groups (KIP-932)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.share.share_requests import describe, refused_description
 from walrusmq.broker.handlers.consumer_group_describe import INDEX_BYTES, describe_each
 from walrusmq.broker.handlers.context import Context

@@ -1,7 +1,5 @@
 """ShareGroupHeartbeat: a member joins, stays in or leaves its share group, and learns its partitions (KIP-932)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.assigned.consumer_members import JOIN_EPOCH
 from walrusmq.broker.groups.consumer.consumer_requests import Client
 from walrusmq.broker.groups.share import share_requests

@@ -1,7 +1,5 @@
 """SyncGroup: the leader submits the assignments, and each member gets its own."""
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup

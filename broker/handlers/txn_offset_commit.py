@@ -1,7 +1,5 @@
 """TxnOffsetCommit: store a group's offsets, which take effect when a transaction commits (KIP-98, KIP-447, KIP-890)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.broker.coordination.effects import OldConnection

@@ -1,7 +1,5 @@
 """UnregisterBroker: a node leaves the cluster for good (KIP-500)."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.server.handling import handles

@@ -4,8 +4,6 @@ Nodes send each other markers with an internal request instead. A client's marke
 fences the producer and aborts the transaction in all its partitions, so that no transaction is ever half committed.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER_ACTION, on_cluster
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH

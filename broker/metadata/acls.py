@@ -1,7 +1,5 @@
 """The access rules in the cluster image, and the command that changes them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
@@ -14,7 +12,7 @@ from walrusmq.runtime.timing.time_slicer import Steps
 #: The limit on rules in a cluster. Every node keeps all of them in memory.
 MAX_ACLS = 100_000
 
-ByPrincipal = dict[str, dict[Acl, None]]
+type ByPrincipal = dict[str, dict[Acl, None]]
 
 
 @struct

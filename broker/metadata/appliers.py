@@ -1,7 +1,5 @@
 """What each command does to the cluster image. A command that is refused raises a KafkaError, and changes nothing."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 These rules are part of applying commands, so they must never change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from walrusmq.broker.metadata.commands import ALL_NODES

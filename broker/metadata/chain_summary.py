@@ -1,7 +1,5 @@
 """Totals of a partition's sealed segments, so that metrics, pages and probes needn't visit each segment each time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

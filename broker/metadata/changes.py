@@ -9,15 +9,10 @@ Subscribers are called in the order in which they subscribed, which is the order
 So a subscriber of the third kind finds the partitions as the new image describes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from walrusmq.broker.metadata.commands import Command, RemoveNode
-
-T = TypeVar("T")
 
 
 class ImageReplaced:
@@ -38,14 +33,14 @@ class MetadataChange:
         """Whether any partition or config may have changed, so that a subscriber must read the whole image again."""
         return isinstance(self.command, ImageReplaced | RemoveNode)
 
-    def result_as(self, kind: type[T]) -> T:
+    def result_as[T](self, kind: type[T]) -> T:
         """The command's result, which must be of this type."""
         assert isinstance(self.result, kind), f"{type(self.command).__name__} gives no {kind.__name__}"
         return self.result
 
-    def optional_result_as(self, kind: type[T]) -> T | None:
+    def optional_result_as[T](self, kind: type[T]) -> T | None:
         """Like `result_as`, for a command whose result may be None."""
         return None if self.result is None else self.result_as(kind)
 
 
-Subscriber = Callable[[MetadataChange], None]
+type Subscriber = Callable[[MetadataChange], None]

@@ -3,8 +3,6 @@
 These rules are part of applying commands, so they must never change. None stands for a setting's built-in default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -12,11 +10,11 @@ from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.profiles import StatedValue
 from walrusmq.broker.settings.scopes import keeps_as_much
 
-Values = dict[str, StatedValue]
+type Values = dict[str, StatedValue]
 """By the setting's name."""
-Statements = dict[int, Values | None]
+type Statements = dict[int, Values | None]
 """What each member states, dead or live, the oldest first. None if the image has no profile of it yet."""
-Rule = Callable[[str, StatedValue | None, Statements, Statements], StatedValue | None]
+type Rule = Callable[[str, StatedValue | None, Statements, Statements], StatedValue | None]
 """Gets a setting's name, its value, and the statements before and after a change. Returns the new value."""
 
 

@@ -1,7 +1,5 @@
 """The checks that several commands share. Each raises a KafkaError if the command must be refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from walrusmq.broker.metadata.commands import (

@@ -3,8 +3,6 @@
 On disk and between nodes a command is: type (int16), version (int16), then the fields of that version.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from typing import Any, NamedTuple

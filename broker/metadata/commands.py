@@ -10,8 +10,6 @@ An *incarnation* is one registration of a node. A partition is a *chain* of segm
 keep it. Compaction gives a segment a new *generation*.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq._pickling import PicklableError
@@ -555,7 +553,7 @@ class CommandBatch:
 BATCHED = (RolloverSegment, SetHolders, AssignPartition, ForgetTails, MarkAutomatic)
 """The commands that a `CommandBatch` may hold."""
 
-Command = (
+type Command = (
     RegisterNode
     | UnregisterNode
     | CreateTopic

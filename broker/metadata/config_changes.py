@@ -4,8 +4,6 @@ The checks and errors follow Kafka 4.4, in the same order: an invalid node confi
 topic config is INVALID_CONFIG (KAFKA-13609). Deleting an unset config succeeds, even if its name is unknown.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import IntEnum

@@ -4,8 +4,6 @@ If the setting deletes data, all nodes use the contender that keeps most: see ``
 setting at run time drops a contender. These rules are part of applying commands, so they must never change.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.metadata.cluster_values import Statements, Values, by_edit, next_values, statements_of
 from walrusmq.broker.metadata.commands import ALL_NODES, SetConfigs
 from walrusmq.broker.metadata.features import Feature

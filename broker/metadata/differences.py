@@ -1,7 +1,5 @@
 """Says where a node differs from its cluster, for its log, `walrusmq doctor`, the page and a metric. No I/O."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any

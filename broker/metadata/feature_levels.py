@@ -3,8 +3,6 @@
 The level decides which commands and formats the nodes may use during a rolling upgrade. It never decreases.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -4,8 +4,6 @@ A node serves only at `LOWEST_LEVEL` or above: see ``migrations``. So the featur
 old commands are applied. For a later one, ask ``image.supports``. ``feature_levels`` raises the level.
 """
 
-from __future__ import annotations
-
 from enum import Enum, unique
 
 LOWEST_LEVEL = 10

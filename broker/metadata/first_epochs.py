@@ -3,8 +3,6 @@
 librdkafka identifies a topic by name, and ignores a leader whose epoch is lower than one that it has seen.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from walrusmq.broker.metadata.image_parts import TopicImage

@@ -5,8 +5,6 @@ restored twice. So the floors are derived from the clock, and grow faster than o
 clock is behind, a fixed step is added to the backup's numbers instead.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.metadata.command_checks import HIGHEST_NAMED_EPOCH
 from walrusmq.broker.metadata.commands import RaiseFloors
 from walrusmq.broker.metadata.image import ClusterImage

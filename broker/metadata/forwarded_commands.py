@@ -4,8 +4,6 @@ Each node validates its own clients' requests. But every node applies a logged c
 the controller doesn't take it on trust.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.broker.metadata.command_encoding import decode_command

@@ -3,8 +3,6 @@
 A segment is *stored* if the object store has it. No I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from enum import Enum
 

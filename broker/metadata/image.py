@@ -4,8 +4,6 @@ Applying is a pure function of image and command, so that every node has the sam
 that doesn't fit the image is refused with a KafkaError, and then changes nothing.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from types import GeneratorType

@@ -3,8 +3,6 @@
 Only applied commands change them. The *holders* of a sealed segment keep it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from dataclasses import dataclass, field, replace
 from itertools import chain
@@ -24,7 +22,7 @@ from walrusmq.segments.segment import OpenSegment, SealedSegment
 DISTRUSTED = -2
 """Stands for a member's incarnation once it has reported a loss in that segment. It makes `has_lost` true."""
 NO_LOSSES = (0, 0)
-Address = tuple[str, int]
+type Address = tuple[str, int]
 
 
 @dataclass(slots=True)

@@ -3,8 +3,6 @@
 An *incarnation* is one registration of a node.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 
@@ -26,7 +24,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 
-TopicKey = str | bytes
+type TopicKey = str | bytes
 """A topic's name, or its id."""
 
 

@@ -1,7 +1,5 @@
 """Says how many replicas a partition has and needs, and which nodes can take part in a seal. No I/O."""
 
-from __future__ import annotations
-
 from walrusmq.broker.metadata.commands import ALL_NODES, Confirmation
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.settings.value_types import Boolean

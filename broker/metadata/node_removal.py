@@ -1,7 +1,5 @@
 """What the removal of a node would lose, and what `RemoveNode` does to the cluster image."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from dataclasses import replace
 from itertools import cycle

@@ -1,7 +1,5 @@
 """Finds the offsets of a partition that lie in no segment. They have no records, so lag and backlog exclude them."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import itemgetter
 from typing import TYPE_CHECKING

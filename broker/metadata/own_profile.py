@@ -3,8 +3,6 @@
 Nodes of different versions compare capabilities by their names, so the names must never change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from importlib.util import find_spec
@@ -76,5 +74,5 @@ def _mechanisms(settings: Settings) -> tuple[str, ...]:
 def _is_installed(package: str) -> bool:
     try:
         return find_spec(package) is not None
-    except (ImportError, ValueError):  # the embedding program has blocked the package, or replaced it with a mock
+    except ImportError, ValueError:  # the embedding program has blocked the package, or replaced it with a mock
         return False

@@ -3,8 +3,6 @@
 Nodes of different versions compare protections by their names, so the names must never change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

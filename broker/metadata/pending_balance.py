@@ -1,7 +1,5 @@
 """What the balancer still owes the cluster since its nodes have changed. Any controller can carry on from here."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 

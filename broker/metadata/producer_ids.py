@@ -1,7 +1,5 @@
 """Producer ids for InitProducerId. The metadata log allocates them in blocks, so that each is unique."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
@@ -17,7 +15,7 @@ if TYPE_CHECKING:
 BLOCK_SIZE = 1000
 
 #: Allocates a number of unused ids, and returns the first.
-Allocate = Callable[[int], Coroutine[Any, Any, int]]
+type Allocate = Callable[[int], Coroutine[Any, Any, int]]
 
 
 async def allocate_ids(me: NodeIdentity, proposer: Proposer, count: int) -> int:

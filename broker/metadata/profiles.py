@@ -4,8 +4,6 @@ A profile has all that the image needs to compare it with others. The image neve
 because that changes between versions, and all versions must build the same image.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 

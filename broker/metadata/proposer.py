@@ -1,11 +1,9 @@
 """The entry point to the metadata log: proposes commands, and returns once the image has applied them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from walrusmq.broker.lifecycle import Lifecycle
@@ -19,8 +17,6 @@ from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 from walrusmq.runtime.timing.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.work.tasks import start_task
-
-Proposal = TypeVar("Proposal")
 
 #: How many commands are proposed in one iteration of the event loop, since checking and writing one takes about 50 µs.
 COMMANDS_PER_ITERATION = 50
@@ -91,7 +87,7 @@ class Proposer:
         return lock
 
 
-async def propose_with_retries(
+async def propose_with_retries[Proposal](
     propose: Callable[[Proposal], Awaitable[object]],
     build: Callable[[], Proposal | None],
     *,

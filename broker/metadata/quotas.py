@@ -1,7 +1,5 @@
 """The quotas in the cluster image, and the command that changes them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -25,7 +23,7 @@ class Entity(NamedTuple):
     client_id: str | None
 
 
-Quotas = dict[Entity, dict[str, float]]
+type Quotas = dict[Entity, dict[str, float]]
 """Each entity's limits, by Kafka's names for them. The inner dictionaries are replaced, and never changed."""
 
 

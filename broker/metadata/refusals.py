@@ -1,7 +1,5 @@
 """The errors that the cluster image raises to refuse a command, besides Kafka's own."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 
 

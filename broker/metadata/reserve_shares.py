@@ -4,8 +4,6 @@ Followers must store every entry, so the node that proposes a command holds it b
 space, the more of the reserve it may use. So the early steps of freeing a disk can't use up what the last one needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum

@@ -3,8 +3,6 @@
 The *holders* of a sealed segment keep it. A replicated segment is *fenced* once its leader's session has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any

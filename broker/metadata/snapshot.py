@@ -5,8 +5,6 @@ From version 8 on, the sealed segments of all partitions follow in compressed bl
 image, and only one block at a time needs to be in memory in its declared form.
 """
 
-from __future__ import annotations
-
 import io
 import struct
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ A *turn* is a numbered object in that folder, which keeps a cluster and its clon
 (see ``object_store.turns``).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from walrusmq.protocol.primitives import Int32, Int64, String

@@ -1,7 +1,5 @@
 """Reads the cluster's metadata from the files of a metadata log that isn't running."""
 
-from __future__ import annotations
-
 import contextlib
 
 from walrusmq.broker.metadata.image import ClusterImage

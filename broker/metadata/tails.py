@@ -4,8 +4,6 @@ A segment's tails follow each other from its first byte. They stay in the metada
 Only a restore reads them, or a node that finds no other copy of their records.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

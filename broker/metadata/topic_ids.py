@@ -1,7 +1,5 @@
 """Ids for new topics (KIP-516): random, and easy to handle in Kafka's tools."""
 
-from __future__ import annotations
-
 import uuid
 
 # An id with these first six bits begins with a dash in URL-safe base64, so command lines mistake it for a flag.

@@ -1,7 +1,5 @@
 """The rules for topics: legal names, internal topics, limits and default configs. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING

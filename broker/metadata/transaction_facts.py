@@ -1,7 +1,5 @@
 """Converts the transactions that span segments between their form in commands and their form in the cluster image."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 A login with an unknown name is checked against a *decoy* credential, so that it doesn't reveal which users exist.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

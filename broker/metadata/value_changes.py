@@ -1,7 +1,5 @@
 """Says how the values in effect change, for a node's log and for the commands that remove nodes. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from copy import copy
 from typing import TYPE_CHECKING, NamedTuple

@@ -3,8 +3,6 @@
 This uses the table of settings, so it is no part of applying commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """How the members' settings became the cluster's at feature level 9. It is part of applying old commands."""
 
-from __future__ import annotations
-
 from walrusmq.broker.metadata.cluster_values import Statements, agreed_meaning, never_less, stated_values
 from walrusmq.broker.metadata.profiles import StatedValue
 

@@ -4,8 +4,6 @@ Until then no node opens a partition, deletes, uploads or takes clients. Otherwi
 delete what another keeps. Each step is a command in the metadata log, so a node may be killed at any point.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

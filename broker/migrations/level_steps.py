@@ -1,7 +1,5 @@
 """Converts the metadata when the feature level rises. This is part of applying a command, so it must never change."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.cluster_values import statements_of

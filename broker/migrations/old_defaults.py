@@ -3,8 +3,6 @@
 Each old value becomes a config of the topics that used it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 

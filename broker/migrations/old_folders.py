@@ -1,7 +1,5 @@
 """Prepares a data folder of 0.4.0 or earlier, and records that in its ``node.json``."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.data_folder import DataFolderError

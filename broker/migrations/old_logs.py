@@ -1,7 +1,5 @@
 """Prepares the open logs of earlier releases for recovery. Each step runs once, at an upgrade."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

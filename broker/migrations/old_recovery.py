@@ -1,7 +1,5 @@
 """What ``node recover`` writes into the log of a cluster from before replicas, whose level has no `RemoveNode`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, Command, CompactSegment, RolloverSegment, UnregisterNode

@@ -1,7 +1,5 @@
 """Finds the *stale* partitions, which are older than their snapshot, if the snapshot doesn't list them. No I/O."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -1,11 +1,9 @@
 """Describes a node's load, and names the clients and topics that cause most of it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from heapq import nlargest
 from itertools import chain, islice
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.protocol.messages.clients import BusyClient, NodeLoad
 from walrusmq.runtime.timing.time_slicer import Steps
@@ -16,7 +14,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.security.authorizer import Access
     from walrusmq.broker.server.connection import Connection
 
-K = TypeVar("K")
 
 MAX_NAMED = 3
 MIN_SHARE = 0.1
@@ -67,6 +64,6 @@ def _cost(requests: float, size_bytes: float) -> int:
     return round(requests * BYTES_PER_REQUEST + size_bytes)
 
 
-def _busiest(costs: dict[K, int]) -> list[K]:
+def _busiest[K](costs: dict[K, int]) -> list[K]:
     ranked = nlargest(MAX_NAMED, costs, key=lambda key: costs[key])
     return [key for key in ranked if costs[key] >= MIN_SHARE * costs[ranked[0]]]

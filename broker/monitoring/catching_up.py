@@ -4,8 +4,6 @@ The node waits only for replicas that the cluster can give it now, and never for
 has caught up, it isn't checked again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reports this node's clients to ``walrusmq clients`` and the page, and the evidence against some to ``doctor``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from heapq import nsmallest

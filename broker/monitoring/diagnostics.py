@@ -1,7 +1,5 @@
 """What a node reports about itself to ``walrusmq doctor`` and the overview page, whichever node serves them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.activity.end_history import EndHistory

@@ -1,7 +1,5 @@
 """The pages on ``http.listen``: ``/metrics`` for Prometheus, ``/healthz`` and ``/readyz`` for supervisors."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
@@ -19,9 +17,9 @@ if TYPE_CHECKING:
 
 EXPORTER_MODULE = "walrusmq.metrics.exporter"
 
-BeforeScrape = Callable[[], Awaitable[None]]
+type BeforeScrape = Callable[[], Awaitable[None]]
 """Updates the metrics that take more than one iteration of the event loop."""
-AccessOf = Callable[[str, str], Access]
+type AccessOf = Callable[[str, str], Access]
 """Gives the permissions of a principal at an address."""
 OPEN_PATHS = ("/healthz", "/readyz")
 """The health probes, which need no authentication."""

@@ -4,8 +4,6 @@ No request carries its time of arrival. So a timer notes how many bytes have arr
 long the node takes to get that far. Requests pay only for the counters.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable

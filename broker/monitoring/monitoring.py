@@ -3,8 +3,6 @@
 Each costly part is loaded on first use, so it costs nothing until a page is requested.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Connects each metric in the catalogue to the part of the node that supplies its value."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

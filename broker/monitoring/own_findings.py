@@ -4,8 +4,6 @@ To add one, write a function of a `Subject`, and list it in `CHECKS`. It runs ea
 must be cheap. It names its node, and no topic or group, since ACLs may hide those.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Whether the node can serve clients, and why not. /readyz and the overview page show the answer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ A group's coordinator reports its backlog, even if the group has no members. The
 metrics.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from itertools import islice
@@ -23,7 +21,7 @@ if TYPE_CHECKING:
 VERDICTS = ("gap", "accept", "release", "reject", "renew")
 """The label of each acknowledgement type, indexed by Kafka's number for it."""
 
-Stored = list[tuple[str, "TopicImage", int, "ShareState | None"]]
+type Stored = list[tuple[str, TopicImage, int, ShareState | None]]
 """A group's state in each partition of its topics."""
 
 

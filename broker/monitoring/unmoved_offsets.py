@@ -1,7 +1,5 @@
 """Gathers evidence of stuck and slow consumers in this node's groups: unmoved offsets, rates and assignments."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Builds and runs a node's parts for tiered storage. Starting the node never waits for the object store."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

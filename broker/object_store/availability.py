@@ -1,7 +1,5 @@
 """Checks whether this node can use the object store, and decides when the store counts as down for the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from math import inf
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ enough to be sealed. If a record still isn't safe in time, whatever the reason, 
 holders can then upload it, and a restore finds it even without a new snapshot.
 """
 
-from __future__ import annotations
-
 import logging
 from itertools import chain
 from math import inf
@@ -55,7 +53,7 @@ TAILS_AT_ONCE = 128
 """How many tails a last upload queues. With more, they would take the time of its snapshot."""
 OPERATION = "keep up"  # in reports, this follows "the object store can't"
 
-DueRecords = dict["Partition", tuple["OpenLog", int]]
+type DueRecords = dict[Partition, tuple[OpenLog, int]]
 """Each partition's open log, and the position up to which it has to be stored."""
 
 

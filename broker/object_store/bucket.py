@@ -1,7 +1,5 @@
 """Access to an object store, through the library obstore. Every call has a timeout, and no error shows credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import logging

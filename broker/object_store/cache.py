@@ -7,8 +7,6 @@ deleted before the kernel writes them to disk. A file is never overwritten, beca
 A block that can't be written stays in memory, so that records stay readable when the disk is full or broken.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import OrderedDict
@@ -38,7 +36,7 @@ MAX_REMEMBERED = 16_384
 MAX_MEMORY_BYTES = 64 << 20
 """The limit on blocks in memory, unless a single one is larger. It has room for 32 consumers in different blocks."""
 
-Key = tuple[str, int]
+type Key = tuple[str, int]
 """An object's key, and a block's number."""
 
 

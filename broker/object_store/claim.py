@@ -5,8 +5,6 @@ folder, which has a random name. The *label*, an object in the folder, shows tha
 *clone* is a cluster that runs on copies of this cluster's disks. Taking a *turn* fences such clones (see ``turns``).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 An object consists of *blocks* of batches, and a *table* with their positions and checksums (see ``objects``).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator
@@ -118,7 +116,7 @@ class Downloads:
         """See `StoredLogs.is_intact`."""
         try:
             await self.verify(segment)
-        except (ObjectMissing, CorruptObject):
+        except ObjectMissing, CorruptObject:
             return False
         return True
 
@@ -140,7 +138,7 @@ class Downloads:
     def _watching(self, segment: SealedSegment) -> Iterator[None]:
         try:
             yield
-        except (ObjectMissing, CorruptObject):
+        except ObjectMissing, CorruptObject:
             self._on_fault(segment.stored_key)
             raise
 

@@ -1,7 +1,5 @@
 """Tracks this node's problems with the object store, for the log, the overview page, ``doctor`` and the metrics."""
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.broker.object_store.bucket import Rejected, UnreadableCopy

@@ -3,8 +3,6 @@
 A restore uses it to find which of several clusters in a store is the latest.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Compares a listing of the cluster's folder with the metadata, one partition at a time. No I/O."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable, Iterator
 from itertools import groupby

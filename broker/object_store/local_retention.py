@@ -5,8 +5,6 @@ cluster's disks), which might delete the object. Then the leader verifies the ob
 long ago. Each node verifies the object once more, just before it removes its files.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial
@@ -43,7 +41,7 @@ SHORTEST_CHECK_S = 0.05
 """Between these limits, local retention is checked every ``log.retention.check.interval.ms``."""
 OPERATION = "replace local copies"  # in reports, this follows "the object store can't"
 
-Due = tuple[SegmentName, str]
+type Due = tuple[SegmentName, str]
 """A segment to drop, and the key that its object had when the drop was queued."""
 
 

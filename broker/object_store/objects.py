@@ -4,8 +4,6 @@ The table divides the log into *blocks* of whole batches. Each has a checksum an
 downloaded, verified and read by itself. The table also has the segment's aborted transactions.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from functools import partial

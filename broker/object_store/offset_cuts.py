@@ -7,8 +7,6 @@ before it, with the markers of the transactions that were decided. A snapshot us
 Records that no live node has aren't waited for, since that might never end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Set
@@ -41,7 +39,7 @@ FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 1.0
 ANSWER_MS = 3_000
 
-Cut = dict["PartitionKey", "PartitionImage"]
+type Cut = dict[PartitionKey, PartitionImage]
 
 
 class MarkerSender(Protocol):
@@ -55,7 +53,7 @@ class MarkerSender(Protocol):
         """The markers that are under way."""
 
 
-TransactionShards = Callable[[], MarkerSender | None]
+type TransactionShards = Callable[[], MarkerSender | None]
 """Returns the shards of this node's transaction coordinator, if it has started."""
 
 

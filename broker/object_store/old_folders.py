@@ -3,8 +3,6 @@
 The restored cluster copies the old segments into its own folder. In doubt, the advice is to keep the old folder.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace

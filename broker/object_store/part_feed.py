@@ -1,7 +1,5 @@
 """Hands the parts of a multipart upload to obstore."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Self

@@ -4,8 +4,6 @@ A read never waits: it starts a download, and the partition's watchers are told 
 partitions of a Fetch are served at once. The longer a consumer keeps reading, the further ahead blocks are downloaded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from functools import partial
@@ -47,7 +45,7 @@ ROOM_POLL_S = 0.02
 OPERATION = "be read"  # in reports, this follows "the object store can't"
 CACHING = "be cached on this node's disk"
 
-Place = tuple[str, int]
+type Place = tuple[str, int]
 """An object's key, and an offset."""
 
 
@@ -102,7 +100,7 @@ class StoredReads:
                     raise KafkaStorageError(
                         f"{partition} can't be read at offset {offset}: {corruption}"
                     ) from corruption
-                except (KafkaStorageError, OSError):
+                except KafkaStorageError, OSError:
                     self._cache.remove(key)
                     raise
 

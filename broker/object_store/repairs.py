@@ -6,8 +6,6 @@ source, a missing object is left alone, since it may come back. From a corrupt o
 after every node has been asked for a replica. A bad tail is marked as lost, and its leader uploads it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import aclosing, suppress

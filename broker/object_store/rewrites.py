@@ -12,8 +12,6 @@ If the store fails, the cleaner breaks the first rule, so that the disks don't f
 In both cases the partition is *unrestorable* until its segments are uploaded: see ``stale_partitions``.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterator

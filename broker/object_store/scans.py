@@ -1,7 +1,5 @@
 """Walks through the segments and tails that the metadata has, a few at a time. The image may change meanwhile."""
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator

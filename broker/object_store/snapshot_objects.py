@@ -7,8 +7,6 @@ The list of keys may begin with a line of "#" and a `Description`. Earlier relea
 Later formats must begin in the same way, so that every version can tell which objects a snapshot needs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from io import BytesIO
@@ -143,7 +141,7 @@ class SnapshotDecoder:
             raise CorruptObject(f"the snapshot {self._key} is damaged: its checksum doesn't match")
         try:
             description = Description.decode(self._first_line[1:]) if self._first_line else None
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise CorruptObject(f"the snapshot {self._key} is damaged: its description can't be read") from None
         return SnapshotContent(_HEAD.unpack_from(self._start, _PREFIX.size)[0], self._rest.getvalue(), description)
 

@@ -8,8 +8,6 @@ A compacted partition is copied as ``rewrites`` describes. If its uploads are be
 and then lists it among its ``stale_partitions``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import logging

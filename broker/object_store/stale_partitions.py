@@ -4,8 +4,6 @@ Such a partition is *stale*: older than its snapshot. The snapshot's description
 If the partition's present segments can't be restored (see ``rewrites``), it is copied from the previous snapshot.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 

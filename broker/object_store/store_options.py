@@ -4,8 +4,6 @@ obstore starts from all variables with the cloud's prefix, and lays its config o
 the same purpose, and a variable's key may win: see ``build`` in each builder.rs of the Rust crate object_store.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -5,8 +5,6 @@ So the sweeper first raises `StoreClaim.cutoff_index`, which makes the metadata 
 check the references for the last time. Safety therefore doesn't depend on any clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ One command records the tails of many partitions. ``backlog`` decides when a tai
 that doesn't work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator, Sequence

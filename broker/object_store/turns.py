@@ -8,8 +8,6 @@ write succeeds. The loser finds a turn that its metadata doesn't know, and `Clai
 happens to a cluster whose disks were rolled back.
 """
 
-from __future__ import annotations
-
 import logging
 import uuid
 from typing import TYPE_CHECKING

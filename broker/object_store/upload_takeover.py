@@ -6,8 +6,6 @@ the earlier holders upload older segments. If an earlier holder was merely slow,
 sweeper deletes the duplicate object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -5,8 +5,6 @@ fails, the next holder takes over (see ``upload_takeover``). A key is never used
 outcome is simply repeated, and the sweeper deletes any leftover object.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator

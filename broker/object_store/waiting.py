@@ -4,8 +4,6 @@ A record waits twice: for the upload of a tail, and then for a snapshot that nam
 seconds, so a wrong clock delays nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

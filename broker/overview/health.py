@@ -1,7 +1,5 @@
 """Judges the cluster for an open page. Unlike ``doctor``, the page watches, and can tell a failover from an outage."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from copy import copy
 from dataclasses import replace

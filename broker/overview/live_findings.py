@@ -1,7 +1,5 @@
 """Keeps the findings of an open page up to date. Cheap evidence is renewed each second, and the rest less often."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

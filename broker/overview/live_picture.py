@@ -3,8 +3,6 @@
 A partition appears in the picture as its *chain*: the list of its segments (see ``segment_map.py``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json
@@ -129,7 +127,7 @@ class LivePicture:
         self._failure: list[Finding] = []
         """The problem to show while the picture can't be updated."""
 
-    async def events(self) -> AsyncGenerator[bytes, None]:
+    async def events(self) -> AsyncGenerator[bytes]:
         """Server-sent events: ``picture`` with everything, and then ``change`` each second."""
         self.viewers += 1
         try:

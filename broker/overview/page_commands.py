@@ -1,13 +1,11 @@
 """The commands that the page offers to copy. Its scripts get finished text, and quote nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.runtime.text.shell_commands import UnsafeWord, command_line
 
-Offer = tuple[str, str, Sequence[str], Sequence[str]]
+type Offer = tuple[str, str, Sequence[str], Sequence[str]]
 """What a command does, its verb, its arguments and its options."""
 
 

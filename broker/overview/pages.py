@@ -1,7 +1,5 @@
 """Serves the overview page: its static files, its stream of live events, and its queries for records and clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math
@@ -174,7 +172,7 @@ class OverviewPages:
             )
         return HttpResponse(200, b"", "text/event-stream", STREAM_HEADERS, self._events(request, access))
 
-    async def _events(self, request: HttpRequest, access: Access) -> AsyncGenerator[bytes, None]:
+    async def _events(self, request: HttpRequest, access: Access) -> AsyncGenerator[bytes]:
         """Viewers with the same permissions share a picture. Those on other machines get other commands."""
         is_remote = _is_remote(request)
         picture = self._pictures.get((access.identity, is_remote))

@@ -1,7 +1,5 @@
 """The segments of all partitions in the form that the page draws: plain lists and dicts, ready for JSON."""
 
-from __future__ import annotations
-
 import json
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
@@ -23,7 +21,7 @@ MAX_PARTITIONS_OF_TOPIC = 1_000
 MAX_GAPS = 40
 """The limit on a partition's offset gaps. Only the largest are sent, since compaction may leave many small ones."""
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 
 
 class SegmentMap:

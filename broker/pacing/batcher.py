@@ -1,23 +1,17 @@
 """Combines the items of many concurrent callers into a few batched requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Generic, TypeVar
 
 from walrusmq.runtime.work.tasks import start_task
-
-Item = TypeVar("Item")
-Outcome = TypeVar("Outcome")
 
 MAX_IN_FLIGHT = 4
 """The default limit on batches in flight. Further calls wait, and so make the next batch larger."""
 
 
-class Batcher(Generic[Item, Outcome]):
+class Batcher[Item, Outcome]:
     """Sends the items from one event loop iteration as a batch. If all callers are cancelled, so are the batches."""
 
     def __init__(
@@ -81,7 +75,7 @@ class Batcher(Generic[Item, Outcome]):
                 waiting.set_result(outcome)
 
 
-class NodeBatcher(Generic[Item, Outcome]):
+class NodeBatcher[Item, Outcome]:
     """A `Batcher` for each node. The limits apply to each by itself, so a slow node holds up no other."""
 
     def __init__(

@@ -1,7 +1,5 @@
 """Spreads a backlog of background work over time, so that clients don't notice it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

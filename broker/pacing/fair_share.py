@@ -1,7 +1,5 @@
 """A resource that many clients share, without any of them being able to starve the others."""
 
-from __future__ import annotations
-
 
 class FairBudget:
     """Tracks how much of a resource each owner has reserved, in bytes or any other unit.

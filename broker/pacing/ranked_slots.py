@@ -1,7 +1,5 @@
 """Limits how many tasks do some work at once, and lets the most urgent go first."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager

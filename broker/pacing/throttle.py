@@ -1,7 +1,5 @@
 """Holds background work to a number of bytes per second."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ In a cluster, a node learns its metadata only from the others, and that may be n
 the open segments here. Its `Inventory` reports and repairs the sealed ones.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Logs what retention has deleted, and which setting made it do so."""
 
-from __future__ import annotations
-
 import logging
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Marks the transactions that are open where a partition may lack records. ``transactions/overdue`` ends them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 

@@ -5,8 +5,6 @@ state has expired, and the batch should be accepted, or its earlier batches are 
 apart, every node remembers the batches that it has forwarded or refused, and the new leader asks all nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
@@ -44,7 +42,7 @@ ASK_AFTER_S = 0.02
 """The wait before other nodes are asked. It lets them read an earlier batch that is still in their sockets."""
 TIMEOUT_MS = 1_000
 
-Key = tuple[bytes, int, int, int]
+type Key = tuple[bytes, int, int, int]
 """Topic id, partition, producer id and producer epoch."""
 
 

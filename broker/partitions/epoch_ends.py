@@ -5,8 +5,6 @@ epochs higher numbers when it replayed the metadata log. But consumers commit th
 which still have the old numbers.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from walrusmq.broker.metadata.image_parts import PartitionImage
@@ -49,7 +47,7 @@ async def _epoch_at(partition: Partition, offset: int) -> int | None:
         async with asyncio.timeout(READ_TIMEOUT_S):
             found = await read_when_ready(partition, offset, max_bytes=1)
         header = b"" if found is None else _header_in(partition, found)
-    except (TimeoutError, KafkaStorageError, OSError):
+    except TimeoutError, KafkaStorageError, OSError:
         return None
     return parse_header(header).partition_leader_epoch if len(header) >= HEADER_BYTES else None
 

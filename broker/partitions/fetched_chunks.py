@@ -4,8 +4,6 @@ Memory is limited by not fetching, rather than by dropping what was fetched: tha
 is dropped only if its consumer stays away while others keep waiting for room.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Hashable

@@ -6,8 +6,6 @@ restore also raises the *floors*, which are the lowest leader epoch and producer
 Replicated partitions are skipped here, because a failover recovers them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,11 +1,9 @@
 """Sends a request to one holder of a sealed segment, and to the next only if that one fails or falls silent."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
@@ -22,8 +20,6 @@ HEDGE_DELAY_FACTOR = 2
 AVOIDED_S = 30.0
 """How long a holder is asked last after it has failed, or another has answered in its place."""
 
-R = TypeVar("R")
-
 
 class HolderUnreachable(KafkaStorageError):
     """The node that holds a segment is down, or didn't answer in time."""
@@ -39,7 +35,7 @@ class HolderRequests:
         self._avoided_until_s: dict[int, float] = {}
         self._last_wait_s = 0.0
 
-    async def ask(self, holders: Sequence[int], request: Request[R], timeout_ms: int) -> R:
+    async def ask[R](self, holders: Sequence[int], request: Request[R], timeout_ms: int) -> R:
         """Return the first successful response. ``holders`` has the nearest first. Raises KafkaStorageError."""
         unasked = sorted(holders, key=self._rank)
         asked: dict[asyncio.Task[R], int] = {}

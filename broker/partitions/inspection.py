@@ -1,7 +1,5 @@
 """Reads and checks one segment's files for ``walrusmq dump``. It needs no running node, and changes nothing."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from functools import partial

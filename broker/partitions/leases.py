@@ -4,8 +4,6 @@ Each heartbeat that the controller answers extends the lease. A node that is cut
 another node takes over.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -4,14 +4,12 @@ The *image* is this node's view of the cluster metadata. A replicated segment is
 ended: it accepts no more records, and waits for a failover.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.forwarding.batch_forwarder import BatchForwarder
@@ -68,7 +66,6 @@ logger = logging.getLogger("walrusmq.partitions")
 #: How many created topics are logged one by one in a period of `LogBudget.summed`, and how many deleted ones.
 TOPIC_LINES = 50
 
-T = TypeVar("T")
 
 NO_EPOCH = -1
 """Sent by a client that doesn't know the leader epoch."""
@@ -78,7 +75,7 @@ MAX_SHARED_CONFIGS = 1000
 OPEN_RETRY_POLICY = RetryPolicy(1.0, 30.0)
 """The pauses between attempts to open a partition. They don't grow while it only waits for disk space."""
 
-Topic = dict[int, "Partition"]
+type Topic = dict[int, Partition]
 
 
 class _Opening(NamedTuple):
@@ -484,14 +481,14 @@ class LedPartitions:
 
         self._for_each(partitions, close, "closing a topic")
 
-    def _for_each(self, partitions: list[T], do: Callable[[T], None], name: str) -> None:
+    def _for_each[T](self, partitions: list[T], do: Callable[[T], None], name: str) -> None:
         """Process the first partitions now, and the rest in slices: there may be thousands."""
         for partition in partitions[:PARTITIONS_AT_ONCE]:
             do(partition)
         if len(partitions) > PARTITIONS_AT_ONCE:
             self._tasks.run(self._in_slices(partitions[PARTITIONS_AT_ONCE:], do), name)
 
-    async def _in_slices(self, partitions: list[T], do: Callable[[T], None]) -> None:
+    async def _in_slices[T](self, partitions: list[T], do: Callable[[T], None]) -> None:
         async for partition in self._slicer.each(partitions):
             do(partition)
 

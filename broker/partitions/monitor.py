@@ -1,7 +1,5 @@
 """The monitor loop: seals full or old segments, starts retention, and retries the metadata log after disk errors."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

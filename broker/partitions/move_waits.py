@@ -1,7 +1,5 @@
 """Lets a request wait while its partition passes from one leader to the next."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

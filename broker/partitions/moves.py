@@ -1,7 +1,5 @@
 """Remembers recent leader changes, so that this node can still serve clients whose metadata is out of date."""
 
-from __future__ import annotations
-
 from math import inf
 
 from walrusmq.broker.metadata.image_parts import RolledOver

@@ -1,7 +1,5 @@
 """How much of each partition is on this node: its replicas of the open segment and of sealed ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 

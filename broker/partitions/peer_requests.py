@@ -1,7 +1,5 @@
 """Handles other nodes' requests about partitions: to lead the next segment, to append, or to read a segment."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Callable, Sequence
@@ -36,7 +34,7 @@ from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
 
-_Part = HandOverBatchesRequest | PartitionBatches
+type _Part = HandOverBatchesRequest | PartitionBatches
 """One partition's batches."""
 
 

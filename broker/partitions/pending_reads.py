@@ -3,14 +3,12 @@
 `read_records` never waits. It returns None, and the partition's watchers are told when it is worth another try.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.runtime.work.tasks import Tasks
@@ -20,7 +18,6 @@ if TYPE_CHECKING:
     from walrusmq.protocol.frames import FileRegion
     from walrusmq.segments.reads.readable_partition import ReadablePartition
 
-Key = TypeVar("Key", bound=Hashable)
 
 MAX_READS_PER_PARTITION = 16
 """The limit on a partition's unfinished reads. When a read ends, the partition's waiting fetches try again."""
@@ -30,7 +27,7 @@ LOOK_AGAIN_S = 0.1
 """How often a waiting read tries again. Some changes, such as a rebuilt index, don't notify the watchers."""
 
 
-class PendingReads(Generic[Key]):
+class PendingReads[Key: Hashable]:
     """The reads that one remote reader has under way, and those that have just failed.
 
     A key is read only once at a time, and all partitions that wait for it are notified when that ends.

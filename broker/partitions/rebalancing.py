@@ -1,7 +1,5 @@
 """Gives each node its share of partitions and data. `Balance` plans the moves, and this module makes them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -5,8 +5,6 @@ with a replica. Whenever a consumer gets a chunk, the next is prefetched if it f
 the object store if no live node holds it, or its holders fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict
@@ -44,7 +42,7 @@ SLOWEST_BYTES_PER_MS = 1_000
 END_OF_TIME = 2**63 - 1
 """A timestamp that matches no record. It is used to ask only for a file's modification time."""
 
-Key = tuple[bytes, int, int, int, int]
+type Key = tuple[bytes, int, int, int, int]
 """Topic id, partition, segment, generation and offset."""
 
 

@@ -4,8 +4,6 @@ A *rollover* seals the open segment and opens the next, which is also how a part
 forwarded to the partition's present leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol

@@ -7,8 +7,6 @@ On full disks, the open segment can't be sealed. Retention then counts it as if 
 end once it has expired. That lets its rollover use the reserve of disk space (see ``replication/seals.py``).
 """
 
-from __future__ import annotations
-
 import logging
 from operator import attrgetter
 

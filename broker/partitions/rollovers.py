@@ -5,8 +5,6 @@ is called *rotation*. ``segments/leader/sealing.py`` does the work on the files.
 ``replication/seals.py`` chooses the replicas and records the rollover.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -78,7 +76,7 @@ class Urgency(IntEnum):
     """A failover that another node is probably already handling."""
 
 
-_Key = tuple["Partition", int]
+type _Key = tuple[Partition, int]
 """A partition, and the id of the segment that is being sealed."""
 
 

@@ -4,8 +4,6 @@ An unreplicated partition sends its offer as OfferSegment, and a replicated one 
 handlers call `accept_offer`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.reserve_shares import Share

@@ -1,7 +1,5 @@
 """How much this node has appended to each topic. It is derived from the log ends, so appends pay nothing."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from walrusmq.segments.leader.partition import Partition

@@ -15,8 +15,6 @@ only if they are uneven themselves.
 Pinned partitions, and compacted ones that were assigned by hand, only return to their preferred leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial

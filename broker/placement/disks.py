@@ -1,7 +1,5 @@
 """Decides which disks must give up data, and which have room for more."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Copying is dear, so present holders stay. A segment is copied only for a missing
 follow a partition that keeps all its segments together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Hashable, Iterable, Sequence
 
 from walrusmq.broker.metadata.holders import is_gathered, is_left_to_store, live_holders

@@ -1,7 +1,5 @@
 """Counts what each node holds, so that the data of a node that is gone goes to the emptiest."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 

@@ -8,8 +8,6 @@ Where a leader has a choice, a *draw* decides. That is a number which follows fr
 segment, so every node gets the same answer.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Sequence
 from functools import cached_property, lru_cache
@@ -29,7 +27,7 @@ UNIT = 1 << 30
 """The length of one replica on the line of `Layout._sample_followers`."""
 CACHED_LAYOUTS = 16
 
-Rack = str | int
+type Rack = str | int
 """A rack's name. A node without a rack counts as a rack of its own, which has the node's id."""
 
 

@@ -1,7 +1,5 @@
 """Finds the fewest changes of leaders after which all nodes lead the same number of partitions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -11,7 +9,7 @@ from walrusmq.runtime.timing.time_slicer import Steps
 NO_NODE = -1
 """As a leader, this marks a partition that is neither moved nor counted."""
 
-Leaders = list[int]
+type Leaders = list[int]
 """The leader of each partition of a topic."""
 
 

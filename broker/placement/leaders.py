@@ -1,7 +1,5 @@
 """Chooses the candidates to lead a partition's next segment. The first that accepts the offer gets it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage

@@ -1,7 +1,5 @@
 """Chooses a partition's assigned nodes, and the members of its next segment."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence, Set
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Places new partitions: their leaders go round-robin over the live nodes, and the layout gives the followers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

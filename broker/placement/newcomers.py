@@ -3,8 +3,6 @@
 Clients list groups by asking the nodes that they know, so they would miss those on such a node without an error.
 """
 
-from __future__ import annotations
-
 import math
 
 from walrusmq.broker.metadata.image import ClusterImage

@@ -1,7 +1,5 @@
 """Collects the partitions that the balancer may move, in the pools that ``balance`` describes."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Set
 from dataclasses import dataclass, field
 from itertools import chain

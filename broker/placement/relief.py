@@ -4,8 +4,6 @@ Sealed segments of rotating topics go first, because no client notices that. If 
 partitions leave the node. That also seals their open segments, which can then move at the next check.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Set
 from typing import NamedTuple

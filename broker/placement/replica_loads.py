@@ -3,8 +3,6 @@
 Each step puts replicas into more racks, or lessens the imbalance. So the steps end, and a balanced cluster needs none.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass

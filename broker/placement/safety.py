@@ -3,8 +3,6 @@
 Only an operator lowers that, with fewer replicas, an assignment by hand, or the removal of a rack's last node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterable, Sequence
 
 from walrusmq.broker.metadata.holders import is_gathered

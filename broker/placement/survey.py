@@ -1,7 +1,5 @@
 """Tells operators each node's share, what is still to move, and what the loss of a rack would cost."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field

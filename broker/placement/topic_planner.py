@@ -1,7 +1,5 @@
 """Turns the request for a new topic into a command, with its configs checked and its partitions placed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

@@ -9,8 +9,6 @@ four with three voters, unless that lets them survive the loss of any rack. So i
 missing voter keeps the odd vote, as a *reserve*: once it returns, it counts towards the majority at once.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Set
 

@@ -1,7 +1,5 @@
 """The sets of characters that ``patterns`` can name: ranges, and the classes of Perl, POSIX and Unicode."""
 
-from __future__ import annotations
-
 import unicodedata
 from bisect import bisect_right
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ becomes an automaton whose states are all followed at once (Thompson, "Regular e
 work is done by generators, so that the ``time_slicer`` can interrupt it.
 """
 
-from __future__ import annotations
-
 import string
 import sys
 from collections.abc import Iterable
@@ -65,7 +63,7 @@ _ESCAPED_ANCHORS = {
     "B": _Anchor.NO_WORD_BOUNDARY,
 }
 
-_State = CharacterClass | _Anchor | tuple[int, ...]
+type _State = CharacterClass | _Anchor | tuple[int, ...]
 """A state of the automaton. A class or an anchor leads to the next state. A tuple holds relative jumps to other states,
 so that a repeat can copy a sequence of states unchanged.
 """

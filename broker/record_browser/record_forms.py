@@ -1,7 +1,5 @@
 """Records as JSON, cut to a size that a page can show. No I/O."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.client.record_search import decode_text, is_binary

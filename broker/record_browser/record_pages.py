@@ -4,8 +4,6 @@ The node keeps nothing between two pages. Instead, each page comes with a *curso
 for each partition. So paging neither skips nor repeats a record, whatever the timestamps are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections import Counter

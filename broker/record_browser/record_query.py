@@ -1,7 +1,5 @@
 """Parses and validates the overview page's queries for records, and decides who may send them. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import parse_qsl

@@ -3,8 +3,6 @@
 This runs on a `ViewersThread`, and never on the node's event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -5,8 +5,6 @@ stretch before its position, and reverses it. Stretches begin short, which keeps
 so that a long search needs few fetches.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Container
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Serves the overview's ``/schemas``: one version of a topic's key and value schemas, each with its predecessor."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from http import HTTPStatus
 

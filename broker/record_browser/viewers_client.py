@@ -3,14 +3,12 @@
 It needs no password: this node identifies the viewer with a token, as a gateway does (``security/gateway_tokens.py``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from threading import Thread
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import advertised_addresses, listener_keys
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
@@ -28,7 +26,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.server.encryption import Encryption
 
-T = TypeVar("T")
 
 CLIENT_ID = "walrusmq-page"
 REQUEST_TIMEOUT_MS = 5_000
@@ -48,7 +45,7 @@ class Viewer:
         is_encrypted = protocol_of_key(main).endswith("SSL")
         self._tls = encryption.dialer([node.settings.client_listeners[0].name]) if is_encrypted else None
 
-    async def run(self, work: Callable[[Admin], Awaitable[T]]) -> T:
+    async def run[T](self, work: Callable[[Admin], Awaitable[T]]) -> T:
         """Connect, do the work, and disconnect."""
         admin = Admin(self._bootstrap, request_timeout_ms=REQUEST_TIMEOUT_MS)
         admin._cluster.connect_with(self._connect)
@@ -87,7 +84,7 @@ class ViewersThread:
         self._one_by_one = asyncio.Lock()
         """Makes the calls of `run` take turns, since each starts a thread."""
 
-    async def run(self, viewer: Viewer, work: Callable[[Admin], Awaitable[T]]) -> T:
+    async def run[T](self, viewer: Viewer, work: Callable[[Admin], Awaitable[T]]) -> T:
         """Run ``work`` with a client for the viewer. Raises TimeoutError, ClientError or KafkaError."""
         outcome: Future[T] = Future()
         outcome.set_running_or_notify_cancel()

@@ -1,7 +1,5 @@
 """Connects the overview page to a schema registry. It is imported only if the node has a registry to ask."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from http import HTTPStatus

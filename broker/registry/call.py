@@ -1,12 +1,10 @@
 """A `Call` is one request to the schema registry: its parameters, its client's permissions, and the stored state."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.registry.content import LATEST, Json, is_number
@@ -26,8 +24,6 @@ MAX_BODY_VALUES = 5000
 
 A schema's text counts as one value, and each reference as four.
 """
-
-T = TypeVar("T")
 
 
 class Text(str):
@@ -62,7 +58,7 @@ class Call:
     def flag(self, name: str) -> bool:
         return self.parameter(name).lower() == "true"
 
-    def page(self, entries: Sequence[T]) -> list[T]:
+    def page[T](self, entries: Sequence[T]) -> list[T]:
         """The part that ``offset`` and ``limit`` ask for. A limit below 1 means all."""
         offset, limit = (integer(self.parameter(name) or usual) for name, usual in (("offset", "0"), ("limit", "-1")))
         if offset is None or limit is None:

@@ -1,7 +1,5 @@
 """Checks whether a schema is compatible with a subject's earlier versions, and explains why not."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.broker.registry.call import Call

@@ -1,7 +1,5 @@
 """The schema registry's ``/config`` and ``/mode``. Each applies to a subject, a context, or the whole registry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.broker.registry.call import Call

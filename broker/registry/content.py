@@ -1,7 +1,5 @@
 """A schema's *content*: its text, references, metadata and rules. The registry gives each distinct content an id."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator
@@ -9,7 +7,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.registry.errors import Code, Refused
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 
 MAX_NUMBER = 2**31 - 1
 """The highest id or version. Records have four bytes for an id."""

@@ -1,7 +1,5 @@
 """Forwards each schema registry request to the leader of ``_schemas``, which answers it and stores its changes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -3,8 +3,6 @@
 A soft delete hides them, but their ids still resolve. A permanent delete is allowed only after a soft one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.broker.registry.call import Call, version_number

@@ -1,7 +1,5 @@
 """The registry's refusals, with Confluent's codes. The HTTP status is a code's first three digits."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq._pickling import PicklableError

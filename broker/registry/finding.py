@@ -1,7 +1,5 @@
 """Finds the registered version that matches a schema, even if the client formats (*spells*) the schema differently."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.broker.registry.call import Call

@@ -3,8 +3,6 @@
 ``:.name:subject`` is in the context ``.name``, and a plain name is in the default context.
 """
 
-from __future__ import annotations
-
 import re
 
 from walrusmq.broker.registry.errors import Code, Refused

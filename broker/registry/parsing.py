@@ -1,11 +1,9 @@
 """Parses, prints and compares schemas off the event loop. References resolve only to schemas in the registry."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from walrusmq.broker.registry.content import MAX_REFERENCES, Content
 from walrusmq.broker.registry.errors import Code, Refused
@@ -32,9 +30,6 @@ RESTART_AFTER_S = 10.0
 """If the worker process can't be started, the thread does its work for this long before the next attempt."""
 MAX_ATTEMPTS = 2
 """The limit on attempts if the worker process dies. A retry is worthwhile, since the work may not be the cause."""
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: bool = False) -> Source:
@@ -90,7 +85,9 @@ class Parser:
         self._second = self._bytes_in_second = 0
         self._may_start_s = float("-inf")
 
-    async def run(self, method: Callable[Concatenate[Sources, P], T], *arguments: P.args, **named: P.kwargs) -> T:
+    async def run[**P, T](
+        self, method: Callable[Concatenate[Sources, P], T], *arguments: P.args, **named: P.kwargs
+    ) -> T:
         """Call a method of `Sources` off the event loop. Raises Refused for an invalid schema."""
         self._check_running()
         try:

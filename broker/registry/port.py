@@ -1,7 +1,5 @@
 """The schema registry's HTTP port. It authenticates clients as the overview page does, and reports errors as JSON."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The schema registry's requests that read schemas and subjects. Lists leave out what the client may not see."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import walrusmq

@@ -1,7 +1,5 @@
 """The records of ``_schemas``, in the format of Confluent's registry: a key and a value, both JSON objects."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 
@@ -65,7 +63,7 @@ def decode_fields(data: bytes) -> Json:
     """Decode a record's key or value. Raises UnknownRecord."""
     try:
         fields = json.loads(data.decode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict):
         raise UnknownRecord("it isn't a JSON object")

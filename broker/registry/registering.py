@@ -1,7 +1,5 @@
 """The schema registry's requests that contain a schema: to register it, look it up, or check its compatibility."""
 
-from __future__ import annotations
-
 import re
 import uuid
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Maps the method and path of a schema registry request to the function that answers it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 from urllib.parse import parse_qs, unquote
@@ -10,7 +8,7 @@ from walrusmq.broker.registry import configs, deleting, reads, registering
 from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.names import DEFAULT_CONTEXT
 
-Answer = Callable[..., Awaitable[Any]]
+type Answer = Callable[..., Awaitable[Any]]
 """A handler. It gets a `Call`, and one argument for each ``*`` in its route."""
 
 _CONFIG: dict[str, Answer] = {"GET": configs.config, "PUT": configs.set_config, "DELETE": configs.delete_config}

@@ -3,12 +3,10 @@
 It implements `Shard` (``coordination/effects.py``) for the only partition of ``_schemas``.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Effect, Pause, Reply, Write
 from walrusmq.broker.coordination.records import StateRecord, UnknownRecord
@@ -25,8 +23,6 @@ RESTORE_GAP = 100_000
 ENTRY_BYTES = 1024
 """About what a version, a configuration or a mode takes in memory, besides its texts."""
 _NAMES_IN_CONFIGS = ("compatibilityLevel", "compatibilityGroup", "alias")
-
-K = TypeVar("K")
 
 
 @dataclass(slots=True, eq=False)
@@ -52,7 +48,7 @@ class Version:
         return [(within(self.context, reference.subject), reference.version) for reference in self.content.references]
 
 
-Versions = dict[Version, None]
+type Versions = dict[Version, None]
 """An ordered set."""
 
 
@@ -308,7 +304,7 @@ def _scopes(subject: str) -> list[str]:
     return list(dict.fromkeys((":.__GLOBAL:", GLOBAL, join_subject(split(subject)[0], ""), subject)))
 
 
-def _discard(index: dict[Any, dict[K, Any]], key: Any, member: K) -> None:
+def _discard[K](index: dict[Any, dict[K, Any]], key: Any, member: K) -> None:
     del index[key][member]
     if not index[key]:
         del index[key]

@@ -3,8 +3,6 @@
 On a thread they would hold the GIL, and the event loop would wait 5 ms for it after each of its system calls.
 """
 
-from __future__ import annotations
-
 import pickle
 import signal
 import subprocess
@@ -67,7 +65,7 @@ class WorkerProcess:
 
             _send(self._requests, (method, arguments))
             result, error = pickle.load(self._answers)
-        except (OSError, EOFError, pickle.UnpicklingError):
+        except OSError, EOFError, pickle.UnpicklingError:
             self.close()
             kind = WorkerLost
             why = f"it has ended with the code {self._process.returncode}"

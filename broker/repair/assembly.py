@@ -1,7 +1,5 @@
 """Builds the components that repair and move sealed segments. A one-node cluster imports them only when needed."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.changes import MetadataChange

@@ -4,8 +4,6 @@ Repair, moves and compaction all use the same two steps. First, `HolderChanges.a
 confirm that. Then `HolderChanges.record_move` checks that the result is safe, and writes it to the metadata log.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -31,7 +29,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
 
-Answers = dict[int, "Confirmation | KafkaError"]
+type Answers = dict[int, Confirmation | KafkaError]
 """Each node's confirmation or refusal, by node id."""
 TRANSIENT_ERRORS = (RequestTimedOut, BrokerNotAvailable, ReplicaNotAvailable)
 """The node is unreachable, isn't ready, or can't reach its source. That says nothing about its replica or its disk."""

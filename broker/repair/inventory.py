@@ -5,8 +5,6 @@ sealed size is truncated, and a corrupt log is passed to ``replica_repair``. ``r
 the metadata doesn't list for this node. Compaction rewrites logs, so a segment may have files of several *generations*.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

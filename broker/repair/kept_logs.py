@@ -5,8 +5,6 @@ metadata changes. The pin needn't survive a restart, because the command that ma
 the node has restarted.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Container
 from dataclasses import dataclass

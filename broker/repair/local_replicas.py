@@ -1,13 +1,11 @@
 """Works on this node's files of sealed segments: measures and verifies them, and saves what a cut would lose."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
@@ -23,7 +21,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.repair")
 
-T = TypeVar("T")
 
 THREADS = 8
 """Several threads work on files, so that small segments share the disk's syncs, and don't wait for large ones."""
@@ -41,7 +38,7 @@ class LocalReplicas:
         """End the threads."""
         await self._threads.stop()
 
-    def run(self, name: SegmentName, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, name: SegmentName, work: Callable[[], T]) -> asyncio.Future[T]:
         """Work on a segment's files on a thread, after all earlier work on them."""
         return self._threads.of(name.partition + name.segment_id).run(work)
 

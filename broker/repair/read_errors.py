@@ -5,8 +5,6 @@
 - An index file is removed, and later rebuilt from the log. A list of gaps is removed, and later copied again.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from functools import partial

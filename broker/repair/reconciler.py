@@ -5,8 +5,6 @@ replicas. It needs only the cluster metadata, so a partition needn't be open. Se
 first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import nullcontext
@@ -62,7 +60,7 @@ RETRY_POLICY = RetryPolicy(0.1, 30.0, probes=1000)
 """Failed repairs share their pauses, because they usually have one cause, such as a node's full disk."""
 MAX_TIMER_S = 86_400.0
 
-Scope = tuple[bytes, int] | bytes | None
+type Scope = tuple[bytes, int] | bytes | None
 """A partition, a topic, or everything."""
 
 

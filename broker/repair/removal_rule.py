@@ -4,8 +4,6 @@ Two tables decide, and in each the first row that applies counts. `find_origin` 
 `judge` what is done with it. Some evidence costs a request, so `judge` asks for it only when no earlier row applies.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from enum import Enum, auto
 from operator import attrgetter

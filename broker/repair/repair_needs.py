@@ -1,7 +1,5 @@
 """Asks the holders and the object store whether they can do without a log. ``removal_rule`` judges the answers."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.holders import shortage

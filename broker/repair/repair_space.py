@@ -1,7 +1,5 @@
 """Stops repair from filling the remaining nodes' disks when it replaces the replicas of a dead node."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ Every replica is a prefix of the same log, so a partial replica can be completed
 both do that.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -6,15 +6,13 @@ live nodes and the object store for the missing batches. If that fails too, it *
 batches become a new generation of its log, and the others are lost. A single node takes the same steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.tails import with_aborts_of
@@ -42,7 +40,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.repair")
 
-T = TypeVar("T")
 
 GATHER_WAIT_S = 5.0
 """A node that lacks a merged segment's last pieces waits up to this long, so that one with more goes first."""
@@ -338,7 +335,7 @@ class ReplicaRepair:
         return True
 
 
-async def write_generation(
+async def write_generation[T](
     changes: HolderChanges, held: LocalSegment, write: Callable[[int], T], taken: Sequence[StrayLog] = ()
 ) -> tuple[LocalSegment, T]:
     """Call ``write`` on the segment's thread, with a new generation's number. Raises KafkaError, OSError.

@@ -4,11 +4,9 @@ A single node has no other replica to repair from. It reports the corruption ear
 records.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.pacing.throttle import Throttle
 from walrusmq.runtime.work.tasks import Tasks
@@ -20,7 +18,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.repair")
 
-T = TypeVar("T")
 
 SPREAD = 2_654_435_761
 """A large prime, so that consecutive starts of a node begin scrubbing at very different segments."""
@@ -103,6 +100,6 @@ class Scrubber:
                 return
 
 
-def _rotate_list(items: list[T], shift: int) -> list[T]:
+def _rotate_list[T](items: list[T], shift: int) -> list[T]:
     place = shift * SPREAD % len(items) if items else 0
     return items[place:] + items[:place]

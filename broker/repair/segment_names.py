@@ -1,7 +1,5 @@
 """Names a sealed segment, so that its current metadata can be found again after a wait."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage

@@ -1,7 +1,5 @@
 """Reads what the object store has of a sealed segment, for a transfer or a salvage."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Protocol
 

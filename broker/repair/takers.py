@@ -1,7 +1,5 @@
 """Says which nodes should take the sealed segments that a lost or leaving node had: those that hold the least."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Copies sealed segments to this node. It verifies the bytes that are already here, and fetches the rest."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
@@ -43,7 +41,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.repair")
 
-CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
+type CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
 """Raises a KafkaError unless the node may take a replica that leaves it this much space."""
 
 MAX_SMALL_PULLS = 32

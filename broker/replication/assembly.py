@@ -3,8 +3,6 @@
 A one-node cluster never imports this.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -8,8 +8,6 @@ The sender is called the *closer*. It is the segment's leader, or in a failover 
 - OFFER: agree to be a member of the next segment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import struct

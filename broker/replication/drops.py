@@ -4,8 +4,6 @@ It is for a follower that has ended, is disconnected, or is about to stop. The l
 until the drop is applied. So the members that the metadata names always have every acknowledged record.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from itertools import islice

@@ -17,8 +17,6 @@ expired. The only member that is complete enough for that may be too unreliable 
 full, such a member tries last, and only to discard.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -23,8 +23,6 @@ are then *in doubt* (see ``transactions/overdue.py``). The exception is a segmen
 of their folders: the cluster was moved or restored as a whole, so its coordinators still owe those markers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ for its *watermarks* (see ``watermarks``). If the leader doesn't confirm the seg
 reader waits long on a follower that was left behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence

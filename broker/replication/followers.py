@@ -5,8 +5,6 @@ a chunk only if the segment is open, and the follower hasn't restarted since it 
 the segment is *fenced*. The follower then acknowledges nothing more, so a failover can rely on the size of its replica.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
@@ -39,7 +37,7 @@ MAX_BACKLOG = 32
 A leader has at most `MAX_FRAMES` in flight, so this limit is only reached with frames that it has given up on.
 """
 
-Answer = Callable[[StreamBatchesResponse], None]
+type Answer = Callable[[StreamBatchesResponse], None]
 
 
 class _Reply:

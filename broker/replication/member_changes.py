@@ -4,8 +4,6 @@ An open segment's members can only shrink, by ``drops``. Any other change is a *
 is sealed, and the next one opens with the new members.
 """
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.broker.metadata.image import PartitionImage

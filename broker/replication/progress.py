@@ -3,17 +3,11 @@
 A *chunk* is consecutive batches of one segment. A *frame* is the chunks that are sent in one request.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import exp, inf
 from operator import attrgetter
-from typing import Generic, TypeVar
-
-Segment = TypeVar("Segment")
-Boundary = TypeVar("Boundary")
 
 MAX_FRAMES = 8
 """The limit on unanswered frames. At the limit, new batches wait, and are then sent together."""
@@ -36,7 +30,7 @@ MUCH_FASTER = 8
 
 
 @dataclass(slots=True)
-class PendingChunk(Generic[Segment, Boundary]):
+class PendingChunk[Segment, Boundary]:
     """Consecutive batches of one segment, from ``position`` up to ``end``."""
 
     segment: Segment
@@ -49,7 +43,7 @@ class PendingChunk(Generic[Segment, Boundary]):
 
 
 @dataclass(slots=True, eq=False)
-class Frame(Generic[Segment, Boundary]):
+class Frame[Segment, Boundary]:
     """The batches that one request carries."""
 
     chunks: list[PendingChunk[Segment, Boundary]]
@@ -61,7 +55,7 @@ class Frame(Generic[Segment, Boundary]):
     """How much of that hadn't arrived at the last check."""
 
 
-class FollowerProgress(Generic[Segment, Boundary]):
+class FollowerProgress[Segment, Boundary]:
     """Packs one follower's batches into frames, and counts what it hasn't acknowledged.
 
     Nothing is ever sent twice: a follower that misses a batch no longer follows that segment.

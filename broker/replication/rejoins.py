@@ -1,7 +1,5 @@
 """Decides when a node that has just started or failed may be chosen as a follower again. It does no I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """How long this node waits for another member's disk, before it continues without that member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

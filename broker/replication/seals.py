@@ -10,8 +10,6 @@ On full disks, the first two steps fail. If all of the segment's records are del
 the segment is sealed as empty. That needs no holders, and the next members may use their reserves for the offer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import logging

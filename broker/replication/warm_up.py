@@ -3,8 +3,6 @@
 A codec is normally compiled on first use. During a failover, that would delay each step while producers wait.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
 from walrusmq.broker.metadata.commands import CommandBatch, DropFollowers, EndSession, RolloverSegment
 from walrusmq.protocol.codec import codec

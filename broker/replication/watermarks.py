@@ -5,8 +5,6 @@ own on the connection of the batches. So replication doesn't depend on them, and
 A lost frame isn't sent again, because the follower soon repeats its request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

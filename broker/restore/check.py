@@ -1,7 +1,5 @@
 """``walrusmq store check``: reads everything that a restore needs, and reports what the restore would recover."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -3,8 +3,6 @@
 A value that the new node states wins, unless it would delete what the old cluster kept.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.cluster_values import keeps_all_of

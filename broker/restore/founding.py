@@ -3,8 +3,6 @@
 The object store is only read. The node's identity is written last, so an interrupted restore starts over.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from contextlib import AsyncExitStack

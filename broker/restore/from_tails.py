@@ -3,8 +3,6 @@
 Each tail becomes a sealed segment, so nothing has to be downloaded. `Survey` then checks it like any other.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Only sealed segments count here, not tails. An object's key identifies its parti
 the segment's metadata can be derived from its batches. So the snapshot only has to know the topic.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Container, Iterable
 from contextlib import suppress

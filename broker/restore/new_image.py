@@ -1,7 +1,5 @@
 """Turns the metadata (*image*) in a restored snapshot into the metadata of a new cluster with one node. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from dataclasses import replace
 

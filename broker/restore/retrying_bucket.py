@@ -1,12 +1,10 @@
 """Retries a restore's requests while the object store throttles or fails, so that one error doesn't abort it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Never, TypeVar
+from typing import TYPE_CHECKING, Never
 
 from walrusmq.broker.object_store.bucket import Bucket, ListedObject, ObjectMissing, Refused, StoreError, Throttled
 from walrusmq.runtime.limits.log_budget import LogInterval
@@ -17,7 +15,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.restore")
 
-T = TypeVar("T")
 
 THROTTLED_S = 3_600.0
 FAILING_S = 60.0
@@ -69,7 +66,7 @@ class RetryingBucket:
 
     put_parts = create = delete = put
 
-    async def _repeat(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _repeat[T](self, request: Callable[[], Awaitable[T]]) -> T:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
@@ -77,7 +74,7 @@ class RetryingBucket:
         while True:
             try:
                 answer = await request()
-            except (ObjectMissing, Refused):
+            except ObjectMissing, Refused:
                 raise
             except StoreError as error:
                 if isinstance(error, Throttled):

@@ -4,8 +4,6 @@ A cluster *continues* a folder if it was restored from that folder's newest snap
 folder selects the one folder that no cluster continues. If there are several, the user must choose.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 A restore and ``walrusmq store check`` both use `Survey`, so the check predicts what the restore would do.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection, Container, Iterable

@@ -3,8 +3,6 @@
 A reader that keeps its own position would otherwise skip the new records that get the offsets of lost ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING

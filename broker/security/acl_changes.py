@@ -1,7 +1,5 @@
 """Checks new access rules, and adds and removes rules through the metadata log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.broker.metadata.acls import ChangeAcls, saved_acl

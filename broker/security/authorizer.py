@@ -4,8 +4,6 @@ A super user may do everything. For other principals, a rule (an ACL) that denie
 matches a resource at all, ``allow.everyone.if.no.acl.found`` decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
@@ -76,7 +74,7 @@ _ERRORS: dict[ResourceType, tuple[type[KafkaError], str]] = {
     ResourceType.TRANSACTIONAL_ID: (TransactionalIdAuthorizationFailed, "this transactional id"),
 }
 
-Denied = Callable[[str, str, Operation, ResourceType, str], None]
+type Denied = Callable[[str, str, Operation, ResourceType, str], None]
 """The callback for a denied request. It gets the principal, host, operation, resource type and resource name."""
 
 

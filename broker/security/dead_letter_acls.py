@@ -4,8 +4,6 @@ The broker copies records that a share group can't process (*dead letters*) to a
 ACL restricts the broker, so a user could otherwise have it write or reveal records on their behalf.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 
 from walrusmq.broker.metadata.acls import Acls

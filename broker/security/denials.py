@@ -1,7 +1,5 @@
 """Counts and logs the requests that the authorizer refuses."""
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.broker.metadata.image_state import ImageState

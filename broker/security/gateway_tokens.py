@@ -6,8 +6,6 @@ works once, and only for the node that it was made for. So no client can pose as
 permissions of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ this node (DNS rebinding), but it can't change the name that the browser asks fo
 The names of a proxy are known from ``http.public.names``, and may have a path below which the pages lie.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence
 

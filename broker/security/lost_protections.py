@@ -4,8 +4,6 @@ A node's *profile* in the metadata lists its protections. Only a stated setting 
 lost: a file isn't named, or a container is made again without its variables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Measures the bytes that clients produce and fetch against their quotas (KIP-13, KIP-55). It has no I/O."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.quotas import DEFAULT, Entity, Quotas

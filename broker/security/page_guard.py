@@ -1,7 +1,5 @@
 """Makes the HTTP pages require the same authentication as the node's Kafka ports. Health probes are exempt."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.broker.lifecycle import Lifecycle

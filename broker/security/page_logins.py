@@ -1,7 +1,5 @@
 """Authenticates HTTP requests for ``page_guard``, by password (RFC 7617) or by bearer token (RFC 6750)."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import AsyncGenerator
@@ -49,7 +47,7 @@ async def _principal(logins: Logins, request: HttpRequest) -> str:
 
     try:
         name, colon, password = base64.b64decode(text.strip(), validate=True).decode().partition(":")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         colon = ""
     if not colon:
         raise SaslAuthenticationFailed("The Authorization header isn't NAME:PASSWORD in base64.")
@@ -57,13 +55,13 @@ async def _principal(logins: Logins, request: HttpRequest) -> str:
 
 
 async def _while_logged_in(
-    logins: Logins, request: HttpRequest, stream: AsyncGenerator[bytes, None]
-) -> AsyncGenerator[bytes, None]:
+    logins: Logins, request: HttpRequest, stream: AsyncGenerator[bytes]
+) -> AsyncGenerator[bytes]:
     """End a stream once the viewer's password or token is no longer valid. The browser then reconnects."""
     async with aclosing(stream):
         async for chunk in stream:
             try:
                 await _principal(logins, request)
-            except (SaslAuthenticationFailed, TooManyLogins):
+            except SaslAuthenticationFailed, TooManyLogins:
                 return
             yield chunk

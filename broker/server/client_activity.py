@@ -3,10 +3,8 @@
 Each topic is recorded once, so that later requests cost no more.
 """
 
-from __future__ import annotations
-
 from itertools import count
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from walrusmq.runtime.limits.log_budget import shortened
 
@@ -14,8 +12,6 @@ from walrusmq.runtime.limits.log_budget import shortened
 MAX_TOPICS = 1000
 MAX_GROUPS = 10
 
-K = TypeVar("K")
-V = TypeVar("V")
 
 _numbers = count(1)
 
@@ -86,7 +82,7 @@ class ClientActivity:
         self.left_group = None
         return left == shortened(group_id)
 
-    def _keep(self, kept: dict[K, V], key: K, value: V, limit: int) -> None:
+    def _keep[K, V](self, kept: dict[K, V], key: K, value: V, limit: int) -> None:
         kept[key] = value
         if len(kept) > limit:
             del kept[next(iter(kept))]

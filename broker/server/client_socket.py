@@ -1,7 +1,5 @@
 """The socket of a client's connection: who is at its other end, whether it is read, and how it is closed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -15,8 +15,6 @@ A request also waits while the client doesn't read its responses, is over its qu
 time for which one connection may keep the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

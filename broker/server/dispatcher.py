@@ -4,8 +4,6 @@ So handlers never deal with bytes, and connections never deal with decoded reque
 with many elements, is decoded or encoded over several iterations of the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys
@@ -55,9 +53,9 @@ _START = Struct(">Iih")
 #: A longer client id isn't remembered, so that a connection doesn't hold 64 KB for it.
 MAX_KEPT_CLIENT_ID_BYTES = 1000
 
-NewContext = Callable[["Connection", int, str | None], RequestContext]
+type NewContext = Callable[[Connection, int, str | None], RequestContext]
 """Makes the context that handlers get, from a connection, an API version and a client id."""
-NewRoute = Callable[[str, int, int], Route]
+type NewRoute = Callable[[str, int, int], Route]
 """Makes a route from a handler's module, an API key and a version. Tests use this to inject faults."""
 
 

@@ -1,7 +1,5 @@
 """A node's TLS files: which port uses which, and reloading them when they change."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

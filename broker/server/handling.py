@@ -1,14 +1,12 @@
 """The interface between server and handlers: how a handler registers, and what it may return."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable, Coroutine
 from enum import Enum
 from functools import cache
 from struct import Struct
 from types import CoroutineType
-from typing import Any, ClassVar, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Any, ClassVar, NamedTuple, Protocol
 
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.codec import codec
@@ -61,17 +59,16 @@ class EncodedResponse:
         self.body = body
 
 
-Outcome: TypeAlias = Response | EncodedResponse | Unanswered | Deferred | Coroutine[Any, Any, "Outcome"]
+type Outcome = Response | EncodedResponse | Unanswered | Deferred | Coroutine[Any, Any, Outcome]
 """What a handler returns. A handler that has to wait returns a `Deferred` or a coroutine, whose result is again an
 outcome. A `Deferred` is cheaper, because it needs no task."""
-FramedOutcome: TypeAlias = Outcome | bytes | list[Any] | Coroutine[Any, Any, "FramedOutcome"]
+type FramedOutcome = Outcome | bytes | list[Any] | Coroutine[Any, Any, FramedOutcome]
 """What the dispatcher can respond with: a handler's outcome, or a finished frame, whole or as a list of parts."""
 
 Function = Callable[[Any, Any], Outcome]
 """A handler. Its arguments are the decoded request and the request's context."""
-FastPathFactory = Callable[[Any, memoryview, Any, "Route"], "FastPath | None"]
+type FastPathFactory = Callable[[Any, memoryview, Any, Route], FastPath | None]
 """Creates a fast path from a request that was just served, its frame, its context and its route."""
-FunctionType = TypeVar("FunctionType", bound=Function)
 
 _functions: dict[type, Function] = {}
 _long_functions: dict[type, Function] = {}
@@ -86,7 +83,7 @@ class RequestContext(Protocol):
     client_id: str | None
 
 
-def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], FunctionType]:
+def handles[FunctionType: Function](request: type, *, needs: Any = None) -> Callable[[FunctionType], FunctionType]:
     """Register a function as the handler of a request class.
 
     The handler gets the request and a Context, and returns an `Outcome`. Views into the request's bytes (``records``)
@@ -106,7 +103,7 @@ def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], Fun
     return register
 
 
-def handles_long(request: type) -> Callable[[FunctionType], FunctionType]:
+def handles_long[FunctionType: Function](request: type) -> Callable[[FunctionType], FunctionType]:
     """Register a coroutine function for long requests (see `SHORT_ELEMENTS`), if the usual handler is synchronous.
 
     Views into the bytes of a long request stay valid.

@@ -4,8 +4,6 @@ Written against RFC 9110 and 9112. It refuses anything that it doesn't understan
 guesses, so it can't disagree with a proxy about where a request begins.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress
@@ -109,7 +107,7 @@ class HttpResponse:
     body: bytes
     content_type: str = "text/plain; charset=utf-8"
     headers: Mapping[str, str] = field(default_factory=dict)
-    stream: AsyncGenerator[bytes, None] | None = None
+    stream: AsyncGenerator[bytes] | None = None
 
 
 class BadHttpRequest(PicklableError):
@@ -120,8 +118,8 @@ class BadHttpRequest(PicklableError):
         self.status = status
 
 
-Page = Callable[[HttpRequest], Awaitable[HttpResponse]]
-Guard = Callable[[HttpRequest], HttpResponse | None]
+type Page = Callable[[HttpRequest], Awaitable[HttpResponse]]
+type Guard = Callable[[HttpRequest], HttpResponse | None]
 """Sees each request before any page does, and returns a response to refuse it. It may change the path."""
 
 
@@ -272,7 +270,7 @@ class HttpConnection:
                 self._writer.write_eof()
             async with asyncio.timeout(DRAIN_TIMEOUT_S):
                 await self._until_closed()
-        except (OSError, EOFError):  # the client has left, or has timed out
+        except OSError, EOFError:  # the client has left, or has timed out
             return
         finally:
             self._server.connections.pop(self, None)
@@ -320,7 +318,7 @@ class HttpConnection:
                 body = await (self._read_chunks(max_bytes) if is_chunked else self._read_exactly(length))
         except TimeoutError:
             raise BadHttpRequest(408, f"the body must arrive within {BODY_TIMEOUT_S:g} s") from None
-        except (OSError, EOFError):
+        except OSError, EOFError:
             raise BadHttpRequest(400, "the body is incomplete") from None
         finally:
             self.is_answering = True
@@ -396,7 +394,7 @@ class HttpConnection:
         self.answers += 1
         return keeps_alive
 
-    async def _stream(self, stream: AsyncGenerator[bytes, None]) -> None:
+    async def _stream(self, stream: AsyncGenerator[bytes]) -> None:
         """Send a stream until it ends. It is cancelled as soon as the client disconnects."""
         serving = asyncio.current_task()
         assert serving is not None

@@ -1,7 +1,5 @@
 """Runs the client ports: accepts connections within limits, closes idle ones, and closes all when the node stops."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

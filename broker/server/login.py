@@ -5,8 +5,6 @@ afresh and asks `Login.lets_through`, and a connection with a session pays nothi
 Passwords and tokens themselves are checked in ``logins.py``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets
@@ -321,6 +319,6 @@ class BareMessages:
     async def _answer(self, message: bytes) -> bytes | Unanswered:
         try:
             answer, _ = await self._login.authenticate(message)
-        except (KafkaError, TooManyLogins):
+        except KafkaError, TooManyLogins:
             return CLOSE_CONNECTION
         return len(answer).to_bytes(4) + answer

@@ -1,7 +1,5 @@
 """The login settings, and the information about users that logins need."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol
 

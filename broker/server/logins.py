@@ -10,8 +10,6 @@ A login is checked in one of three places. Each returns a `Grant`, or raises Ref
 A login with an unknown name fails just like a login with a wrong password: same messages, same work, same delay.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import logging
@@ -19,7 +17,7 @@ import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Container
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.broker.server.login_rules import KnownUsers, LoginRules
@@ -38,7 +36,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.logins")
 
-T = TypeVar("T")
 
 #: The limit on connections that haven't logged in yet. Over this limit, a late one is closed. If none is late, the IP
 #: address with the most such connections loses its oldest one.
@@ -293,7 +290,7 @@ class Logins:
             return Refused(WRONG_PASSWORD, f"the user {name!r} has no credential for this mechanism")
         return Refused(WRONG_PASSWORD, f"wrong password for the user {name!r}")
 
-    async def _off_the_loop(self, host: str, work: Callable[[], T]) -> T:
+    async def _off_the_loop[T](self, host: str, work: Callable[[], T]) -> T:
         """Run ``work`` on the login thread, where addresses take turns. It is skipped if the caller was cancelled."""
         if not self._queued.has_room(host, 1):
             self.metrics.count_refusal("too_many_logins")

@@ -3,8 +3,6 @@
 These bytes come from clients that haven't logged in. No error repeats any of them, since they may hold a password.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 

@@ -1,7 +1,5 @@
 """A port on which a `Listener` accepts Kafka clients: its sockets, its security protocol and its TLS handshakes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

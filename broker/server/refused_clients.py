@@ -1,7 +1,5 @@
 """Remembers the clients that a node has lately refused, so that ``walrusmq doctor`` can name them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

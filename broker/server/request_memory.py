@@ -4,13 +4,11 @@ Buffers are reused, because allocating fresh memory takes longer than filling it
 is *short*: connections stop reading until others have released memory.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from mmap import mmap
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from walrusmq.broker.pacing.fair_share import FairBudget
 from walrusmq.runtime.system import system
@@ -36,8 +34,7 @@ MAX_HELD_ELEMENTS = 1 << 20
 #: Elements are counted in lots of this size, so a request with fewer is never refused.
 ELEMENTS_PER_LOT = 2048
 
-T = TypeVar("T")
-Buffer = bytearray | mmap
+type Buffer = bytearray | mmap
 
 
 @dataclass(slots=True, frozen=True)
@@ -121,7 +118,7 @@ class HeldElements:
         self._host = host
         self.count = 0
 
-    def counting(self, decoding: Steps[T]) -> Steps[T]:
+    def counting[T](self, decoding: Steps[T]) -> Steps[T]:
         """Run a decoder that yields after each element. Raises TooManyHeldElements."""
         while True:
             try:

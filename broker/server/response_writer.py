@@ -4,8 +4,6 @@ Nothing else writes to a client's socket. For speed, a plain connection is writt
 These would bypass TLS, so an encrypted connection is written through its transport, and file regions are copied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Signed bearer tokens (JWT) and their issuer's keys. Loaded for OAUTHBEARER, which needs the ``oauth`` extra."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -128,7 +126,7 @@ def read_keys(text: str) -> list[Key]:
     try:
         document = json.loads(text) if text.lstrip().startswith("{") else None
         found = _pem_keys(text) if document is None else _jwk_keys(document)
-    except (RecursionError, UnsupportedAlgorithm):
+    except RecursionError, UnsupportedAlgorithm:
         found = []
 
     keys = [key for key in found if key.algorithms]

@@ -4,8 +4,6 @@ Tracing is too expensive for every request. So a `Tracer` takes the dispatcher's
 traces, and restores the dispatcher when it is done.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -4,8 +4,6 @@ A container runtime forwards a published port from its host, and each runtime gi
 address. With most, it is the container's gateway: Docker on Linux, Docker Desktop on Windows, Colima and OrbStack.
 """
 
-from __future__ import annotations
-
 import enum
 import os
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network

@@ -1,7 +1,5 @@
 """Checks and describes subscriptions to clients' metrics (KIP-714). They are kept, but no metrics are collected."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synonym

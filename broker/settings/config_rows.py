@@ -1,7 +1,5 @@
 """How DescribeConfigs and CreateTopics show configs. The rows of topics are made in ``topic_configs``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
 from typing import NamedTuple
@@ -15,7 +13,7 @@ from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.network.sockets import is_wildcard
 
-HostPort = tuple[str, int]
+type HostPort = tuple[str, int]
 
 
 class ConfigSource(IntEnum):

@@ -5,8 +5,6 @@ attribute ``x_y_z`` of :class:`Settings`. Settings that Kafka has too have Kafka
 bytes, durations in milliseconds.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Checks and describes the configs of a group. They override the node's settings, within the node's bounds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

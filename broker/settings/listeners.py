@@ -1,7 +1,5 @@
 """The settings of a node's listeners: their names, protocols and addresses, and their TLS files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import combinations, count

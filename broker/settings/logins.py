@@ -1,7 +1,5 @@
 """The settings for SASL authentication and for the first user."""
 
-from __future__ import annotations
-
 import re
 
 from walrusmq.broker.settings.scopes import (

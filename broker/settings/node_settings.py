@@ -1,7 +1,5 @@
 """Loads a node's settings from all sources, checks that they are consistent, and records each value's origin."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import os
@@ -345,7 +343,7 @@ class Settings(
                 if not self.can_change(name, text):
                     raise ValueError(text)
                 values[name] = find_setting(name).type.parse(text)
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 shown = HIDDEN if is_secret_name(name) else text
                 logger.warning(
                     "ignoring %s = %r, which was set at run time: it isn't valid in this version", name, shown

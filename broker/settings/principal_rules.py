@@ -1,7 +1,5 @@
 """``ssl.principal.mapping.rules``: how the subject of a client's certificate becomes a user's name (KIP-371)."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

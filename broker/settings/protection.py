@@ -4,8 +4,6 @@ A node is *protected* if it uses SASL, requires client certificates, or enforces
 decides so, and it uses the merged settings from all sources.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -4,15 +4,13 @@ A measure has a number for each way in which the setting can delete data. A high
 stores these numbers, so a setting's measure must never change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Any
 
 from walrusmq.broker.settings.value_types import MAX_INT64
 
-Measure = Callable[[Any], list[int]]
+type Measure = Callable[[Any], list[int]]
 
 CLUSTER_SYNONYM = "walrus.cluster.value"
 """In a node's DescribeConfigs, the name of the synonym that the node takes from its cluster."""

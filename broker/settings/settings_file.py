@@ -1,7 +1,5 @@
 """Reads a settings file: TOML, in which simple values need no quotes."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator

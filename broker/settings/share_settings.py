@@ -1,7 +1,5 @@
 """The settings of share groups. They have the same bounds as in Kafka."""
 
-from __future__ import annotations
-
 from walrusmq.broker.settings.scopes import (
     Scope,
 )

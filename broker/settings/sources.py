@@ -1,7 +1,5 @@
 """What a setting is, and where its value comes from: a flag, an environment variable or a TOML file."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import logging
@@ -9,14 +7,12 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from typing import Any, NamedTuple, TypeVar, dataclass_transform
+from typing import Any, NamedTuple, dataclass_transform
 
 from walrusmq.broker.settings.scopes import Measure, Scope
 from walrusmq.broker.settings.typed_values import WrongValue, plain_text
 from walrusmq.broker.settings.value_types import HIDDEN, Boolean, ConfigType, Integer, UrlText, ValueType
 from walrusmq.runtime.text.saved_text import UnreadableText, expand_path, unquoted
-
-T = TypeVar("T")
 
 logger = logging.getLogger("walrusmq.settings")
 
@@ -144,7 +140,7 @@ class Setting(NamedTuple):
 
 
 @dataclass_transform(kw_only_default=True, eq_default=False)
-def section(title: str, scope: Scope) -> Callable[[type[T]], type[T]]:
+def section[T](title: str, scope: Scope) -> Callable[[type[T]], type[T]]:
     """Declare a base class of `Settings`. Its settings appear under ``title`` in ``--help-all`` and in the manual.
 
     They have this ``scope``, unless they name another. A setting that says what it ``keeps`` has `Scope.DATA`.

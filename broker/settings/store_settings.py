@@ -1,7 +1,5 @@
 """The settings of the object store. Those that topics inherit are in ``topic_defaults``."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, NamedTuple

@@ -3,8 +3,6 @@
 They are declared in ``topic_defaults``. Kafka's other topic settings are in ``without_effect``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from operator import itemgetter
 from typing import Any

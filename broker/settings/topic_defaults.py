@@ -1,7 +1,5 @@
 """The settings of topics, with their defaults. As in Kafka, a default is a node setting with a name of its own."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any, Literal
 

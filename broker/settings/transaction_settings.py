@@ -1,7 +1,5 @@
 """The settings of the transaction coordinator."""
 
-from __future__ import annotations
-
 from walrusmq.broker.settings.scopes import (
     Scope,
     more_if_higher,

@@ -4,8 +4,6 @@ Flags, variables and files take these forms. The Kafka protocol and the metadata
 which ``value_types`` parses, so that nodes of every version read a stored value alike.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING

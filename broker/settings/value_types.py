@@ -1,7 +1,5 @@
 """The types of settings and topic configs. Each parses text into a checked value, and renders it as text again."""
 
-from __future__ import annotations
-
 import re
 import sys
 from enum import IntEnum

@@ -4,8 +4,6 @@ They are accepted, kept and shown, so that scripts written for Kafka keep workin
 their default: ignoring them would break a promise about data, such as who may read it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

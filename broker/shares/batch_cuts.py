@@ -1,11 +1,8 @@
 """Cuts the records that a share consumer has acquired out of a large batch, so that it isn't sent the whole batch."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable
-from typing import TypeVar
 
 from walrusmq.protocol.errors import InvalidRecord, KafkaError
 from walrusmq.protocol.records.compression import Codec
@@ -29,8 +26,6 @@ BATCH_BYTES = 2000
 MAX_UNUSED_OFFSETS = 4000
 #: The limit on the records of a sparse batch that one fetch gets. Each may need a run of its own.
 MAX_SPARSE_RECORDS = 200
-
-T = TypeVar("T")
 
 
 def is_sparse(header: BatchHeader) -> bool:
@@ -146,7 +141,7 @@ class BatchCuts:
         """See `_Unpacked.find_offsets`. The list is also empty for a batch that is too large, or can't be parsed."""
         return self._use(partition_key, header, read, lambda unpacked: unpacked.find_offsets(first)) or []
 
-    def _use(
+    def _use[T](
         self, partition_key: Hashable, header: BatchHeader, read: Callable[[], bytes], work: Callable[[_Unpacked], T]
     ) -> T | None:
         if header.size_bytes > MAX_BYTES:

@@ -12,8 +12,6 @@ A record (a *job*) becomes a dead letter in four steps:
 4. Only then is the job done. So a crash can write a dead letter twice, but can't lose one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -73,7 +71,7 @@ REASONS = {
 }
 """The reason in a dead letter's header, in Kafka's exact wording."""
 
-Contents = dict[int, tuple[bytes | None, bytes | None]]
+type Contents = dict[int, tuple[bytes | None, bytes | None]]
 """Keys and values, by offset."""
 
 

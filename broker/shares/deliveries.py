@@ -3,8 +3,6 @@
 A *queue* is one share group's view of one partition that this node leads (``led_queue.py``).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Turns a share group's configs, such as its lock duration and delivery limit, into the rules for its partitions."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from walrusmq.broker.metadata.image import ClusterImage

@@ -4,8 +4,6 @@
 coordinator, stores changes there, expires locks, and serves waiting fetches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

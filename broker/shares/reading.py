@@ -4,8 +4,6 @@ Normally only the batches' headers are read, and the response refers to a region
 large batch of which few records are acquired: ``batch_cuts.py`` cuts those out.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,9 +1,6 @@
 """Share sessions: which partitions each member fetches, and the epoch of its next request. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable
-from typing import Generic, TypeVar
 
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
 from walrusmq.protocol.errors import (
@@ -22,8 +19,7 @@ MAX_MEMBER_ID_LENGTH = 36
 MAX_PARTITIONS_PER_SESSION = 10_000
 MAX_PARTITIONS = 500_000
 
-T = TypeVar("T")
-PartitionKey = tuple[bytes, int]
+type PartitionKey = tuple[bytes, int]
 """Topic id and partition."""
 
 
@@ -32,7 +28,7 @@ def next_epoch(epoch: int) -> int:
     return 1 if epoch == MAX_EPOCH else epoch + 1
 
 
-class MemberSession(Generic[T]):
+class MemberSession[T]:
     """One member's session."""
 
     __slots__ = ("connection", "epoch", "group_id", "had_errors", "is_closed", "member_id", "own", "partitions")
@@ -61,7 +57,7 @@ class MemberSession(Generic[T]):
         return keys
 
 
-class Sessions(Generic[T]):
+class Sessions[T]:
     """The share sessions of a node, or of its gateway. A member has at most one, which belongs to one connection."""
 
     def __init__(self, max_sessions: Callable[[], int], new_own: Callable[[], T]) -> None:

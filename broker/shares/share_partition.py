@@ -7,8 +7,6 @@ A record that is rejected, or comes back after ``delivery_limit`` deliveries (`S
 If it gets a dead letter, it stays in the window until ``dead_letters.py`` has written that.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
@@ -68,9 +66,9 @@ PUT_BACK = Verdict.PUT_BACK
 _VERDICTS = {int(verdict): verdict for verdict in Verdict if verdict is not PUT_BACK}
 _first_of = attrgetter("first")
 
-StoredRun = tuple[int, int, int, int]
+type StoredRun = tuple[int, int, int, int]
 """First offset, last offset, state and delivery count. Offsets without a run were never delivered."""
-Acknowledgement = tuple[int, int, Verdict]
+type Acknowledgement = tuple[int, int, Verdict]
 """First offset, end offset and verdict."""
 
 

@@ -5,8 +5,6 @@ without it, it moves its partitions, and waits until the other leaders have drop
 stopping, and nothing moves: any majority must be able to start it again, as after a kill.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -5,8 +5,6 @@ without it. Nodes that are told to stop together take turns, in the order of tho
 draining, the whole cluster is being stopped, and no node waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Set

@@ -13,8 +13,6 @@ Uploads must be recorded in the metadata log, which takes a majority. So if this
 take the first four steps. They stay paused until a majority is back, since a lease would let them acknowledge more.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -23,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import Replicas
 from walrusmq.broker.metadata.commands import MarkUploaded
@@ -49,7 +47,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.store")
 
-Result = TypeVar("Result")
 
 ANSWER_S = 1.5
 """How long another node may take for each answer."""
@@ -284,7 +281,7 @@ class LastUpload:
             awaited &= found.awaited
         return not awaited
 
-    async def _keep_trying(self, step: Callable[[], Awaitable[Result]]) -> Result:
+    async def _keep_trying[Result](self, step: Callable[[], Awaitable[Result]]) -> Result:
         """Repeat a step until it works. The caller limits the time. Raises Rejected."""
         backoff = Backoff(POLL_S, LONGEST_RETRY_S)
         rejections = 0

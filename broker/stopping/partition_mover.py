@@ -1,7 +1,5 @@
 """Before a stop, moves partitions to other nodes, and redirects clients while this node still responds."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -17,8 +17,6 @@
 A last upload pauses the node. That is no phase, because it ends if a majority returns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@ A *shard* holds the ids of one partition of ``__transaction_state``. A request b
 ``transaction.py`` that computes the id's next state, which the shard then stores.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 from collections import Counter

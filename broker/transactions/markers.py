@@ -4,8 +4,6 @@ A marker is resent until it is acknowledged or its topic is deleted. Resending i
 transaction's marker once (see ``segments/leader/transaction_admission.py``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
@@ -56,9 +54,9 @@ ANSWER_WITHIN_S = 1.0
 """A leader answers within this time, so that one stuck partition doesn't hold up the others in its request."""
 TIMEOUT_MS = 3_000
 
-Key = tuple[str, int]
+type Key = tuple[str, int]
 """A topic's name, and a partition's index."""
-AppendMarker = Callable[[Partition, Marker, Acknowledged], None]
+type AppendMarker = Callable[[Partition, Marker, Acknowledged], None]
 
 
 class PendingMarkers:

@@ -15,8 +15,6 @@ Before KIP-890, a producer's transactions share an epoch. So a commit that is un
 later transaction, whose records were lost together with the abort marker of the one in doubt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

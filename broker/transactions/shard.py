@@ -5,8 +5,6 @@ change is written before it is applied in memory, and an id has one change in fl
 resulting state, or a KafkaError.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
@@ -48,7 +46,7 @@ ID_BYTES = 800
 TOPIC_BYTES = 350
 PARTITION_BYTES = 100
 
-Rule = Callable[[Transaction | None, int], Transaction]
+type Rule = Callable[[Transaction | None, int], Transaction]
 """Computes an id's next state from its stored state and the time in ms. See ``transaction.py``."""
 
 

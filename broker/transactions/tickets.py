@@ -5,8 +5,6 @@ transaction's first batch in a partition waits for one (see ``segments/leader/tr
 asks for one producer's tickets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -67,11 +65,11 @@ GIVE_UP_S = 4.0
 """The limit on all tries together."""
 NO_ANSWER = (NotCoordinator, CoordinatorNotAvailable, CoordinatorLoadInProgress)
 
-Key = tuple[str, int]
+type Key = tuple[str, int]
 """A topic's name, and a partition's index."""
-Answers = list[int | KafkaError]
+type Answers = list[int | KafkaError]
 """For each partition, the transaction's number or an error."""
-Done = Callable[[Ticket | KafkaError], None]
+type Done = Callable[[Ticket | KafkaError], None]
 
 
 class TicketKey(NamedTuple):

@@ -3,8 +3,6 @@
 Leaders ask for *tickets*, which let a transaction write to a partition. Coordinators send the *markers* that end it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The configuration and the limits of a Raft node."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from walrusmq.consensus.raft.configuration import Configuration

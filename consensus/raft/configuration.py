@@ -1,7 +1,5 @@
 """The members of a group: voters and learners, with their addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
@@ -81,7 +79,7 @@ class RemoveMember:
     node_id: int
 
 
-Change = AddLearner | PromoteLearners | DemoteVoter | MoveMember | RemoveMember
+type Change = AddLearner | PromoteLearners | DemoteVoter | MoveMember | RemoveMember
 
 
 @dataclass(frozen=True, slots=True)

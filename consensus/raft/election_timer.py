@@ -1,7 +1,5 @@
 """Decides when a `RaftNode` that hears from no leader begins an election."""
 
-from __future__ import annotations
-
 from random import Random
 
 from walrusmq.consensus.raft.config import RaftConfig

@@ -1,7 +1,5 @@
 """The errors of the Raft core. A refused operation changes nothing."""
 
-from __future__ import annotations
-
 from walrusmq._pickling import PicklableError
 from walrusmq.consensus.raft.types import NOBODY
 

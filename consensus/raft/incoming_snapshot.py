@@ -1,7 +1,5 @@
 """A snapshot on its way to this node, piece by piece."""
 
-from __future__ import annotations
-
 from walrusmq.consensus.raft.config import MAX_SNAPSHOT_BYTES
 from walrusmq.consensus.raft.types import Snapshot, SnapshotPiece
 

@@ -3,8 +3,6 @@
 A `RaftNode` has a `Leadership` while it leads. ``rounds`` tracks its heartbeat rounds.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from walrusmq.consensus.entry import KIND_NOOP, Entry

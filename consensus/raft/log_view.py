@@ -1,7 +1,5 @@
 """The log in memory: the entries since the last compaction, and how far they are synced."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from walrusmq.consensus.entry import Entry

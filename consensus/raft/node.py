@@ -4,8 +4,6 @@ It has no I/O. A *driver*, such as `MetadataLog`, calls it and carries out each 
 side is in ``leadership``. "Thesis" means Ongaro's *Consensus: Bridging Theory and Practice* (2014).
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

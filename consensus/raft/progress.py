@@ -8,8 +8,6 @@ Each request carries the number of the leader's latest heartbeat round, and the 
 can tell whether a response belongs to a request from before or after some event.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 

@@ -5,8 +5,6 @@ linearizable without a log entry (Ongaro's thesis, §6.4). The controller also w
 extends a node's session.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

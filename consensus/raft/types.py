@@ -4,8 +4,6 @@ The terms are those of the Raft paper (Ongaro and Ousterhout 2014) and of Ongaro
 leader transfer (§3.10), learners (§4.2.1), single-server changes (§4.1) and read indexes (§6.4) come.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """Detects malformed Raft messages before the core sees them. Storing their entries would make the log unreadable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, KINDS, MAX_COMMAND_BYTES, Entry

@@ -4,8 +4,6 @@ It answers the handshake (the *hello*) first, and then requests in any order. A 
 batches that a leader replicates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

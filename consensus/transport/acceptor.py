@@ -1,7 +1,5 @@
 """Accepts connections from other nodes, within limits, and decides who may connect."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

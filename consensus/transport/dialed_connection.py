@@ -1,7 +1,5 @@
 """The dialing end of a connection between nodes. After the handshake (*hello*), it sends requests and Raft messages."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
@@ -67,7 +65,7 @@ class Kind(StrEnum):
     PING = "ping"
 
 
-Answered = Callable[[Any], None]
+type Answered = Callable[[Any], None]
 """A callback that is called once, with a request's response or with ConnectionLost."""
 
 

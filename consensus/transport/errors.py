@@ -1,7 +1,5 @@
 """Errors between two nodes: a refused handshake (*hello*), or a request without a response."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from walrusmq._pickling import PicklableError

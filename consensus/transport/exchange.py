@@ -1,17 +1,11 @@
 """Matches responses to requests, since responses come in any order."""
 
-from __future__ import annotations
-
-from typing import Generic, TypeVar
-
 from walrusmq.consensus.transport.errors import TooMuchOutstanding
 from walrusmq.consensus.transport.framing import MAX_CORRELATION_ID
 from walrusmq.protocol.errors import MalformedMessage
 
-T = TypeVar("T")
 
-
-class Exchange(Generic[T]):
+class Exchange[T]:
     """Gives out correlation ids."""
 
     __slots__ = ("_last_id", "_most", "_waiting")

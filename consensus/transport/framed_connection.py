@@ -1,7 +1,5 @@
 """The common part of both ends of a connection between nodes: receiving frames, sending, and closing."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Requests use version 2 of Kafka's request header, without a client id. Responses use version 1 of its response header.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 from typing import Any, NamedTuple

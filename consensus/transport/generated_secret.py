@@ -8,8 +8,6 @@ An existing cluster may have run without a secret. So a node admits members with
 a proof. From then on it requires proofs, even after a restart. A joining node always needs a proof.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os
@@ -137,7 +135,7 @@ def _read(path: str, owner: int | None) -> str | None:
             content = os.read(fd, 4 * SECRET_BYTES) if is_trusted else b""
         finally:
             os.close(fd)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
     found = _CONTENT.fullmatch(content)

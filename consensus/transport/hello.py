@@ -9,11 +9,9 @@
 The dialer proves first. Each side generates its own nonce, so that a recorded hello can't be replayed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.consensus.transport.errors import (
     HelloRefused,
@@ -42,8 +40,6 @@ from walrusmq.protocol.messages.internal import FIRST_VERSION, HELLO_KEY, HELLO_
 from walrusmq.protocol.messages.internal.hello import HelloError, HelloRequest, HelloResponse
 from walrusmq.protocol.messages.internal.hello_proof import HelloProofRequest, HelloProofResponse
 from walrusmq.runtime.network.address import MAX_HOST_LENGTH, Address
-
-T = TypeVar("T")
 
 HELLO_VERSION = 0
 NO_NODE = -1
@@ -421,7 +417,7 @@ def _purpose(hello: HelloRequest) -> Purpose:
     return purpose
 
 
-def _decode(cls: type[T], body: Any) -> T:
+def _decode[T](cls: type[T], body: Any) -> T:
     message, end = codec(cls, HELLO_VERSION).decode(body)
     if end != len(body):
         raise MalformedMessage(f"{len(body) - end} bytes follow a {cls.__name__}")

@@ -1,7 +1,5 @@
 """Decides when a `DialedConnection` pings its peer, and when the peer counts as dead. It has no I/O and no clock."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 IDLE_PING_FACTOR = 4

@@ -4,8 +4,6 @@ A node has one connection to each peer for each `Purpose`. The *control* connect
 requests. Each connection begins with a handshake, the *hello*, and is *unproven* until that has ended.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from walrusmq.protocol.frames import LARGEST_FRAME_BYTES

@@ -5,8 +5,6 @@ stored address. If the peer has a DNS name, the link dials the address that the 
 address only once for each announcement.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -31,7 +29,7 @@ MAX_REASONS = 16
 #: must hear of this cluster before it founds another.
 CLOSED_PORT_RETRY_MS = 50
 
-Dial = Callable[[Address, Purpose, int], Awaitable[DialedConnection]]
+type Dial = Callable[[Address, Purpose, int], Awaitable[DialedConnection]]
 
 
 class Directory(Protocol):

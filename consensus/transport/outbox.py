@@ -1,14 +1,9 @@
 """The Raft messages that wait for a connection. Their number is limited, since Raft resends."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Outbox(Generic[T]):
+class Outbox[T]:
     """A queue. The caller drops what doesn't fit."""
 
     __slots__ = ("_max_bytes", "_max_messages", "_messages", "size_bytes")

@@ -3,8 +3,6 @@
 The sender and the receiver aren't encoded. They are known from the handshake, so a message can't forge them.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 from typing import Any, NamedTuple

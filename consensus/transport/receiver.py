@@ -1,7 +1,5 @@
 """The interface through which the transport delivers what other nodes send."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -5,8 +5,6 @@ nodes can still do harm. With TLS, the proof also covers the certificate. So a m
 even with a certificate from the same CA.
 """
 
-from __future__ import annotations
-
 import hmac
 from enum import Enum
 

@@ -1,7 +1,5 @@
 """Tells a full link from a dead one, by a connection's byte counts. It has no I/O and no clock."""
 
-from __future__ import annotations
-
 from math import inf
 
 MIN_BACKLOG_BYTES = 1 << 13

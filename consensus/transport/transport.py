@@ -4,8 +4,6 @@ There is one `Link` to each peer for each `Purpose`, so that large transfers don
 begins with a handshake, the *hello*. A *named* peer is dialed by its DNS name instead of its stored address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -13,7 +11,6 @@ import secrets
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 from walrusmq.consensus.raft.types import Message
 from walrusmq.consensus.transport.acceptor import ABORT_ITERATIONS, Acceptor
@@ -52,8 +49,6 @@ logger = logging.getLogger("walrusmq.transport")
 
 LINKED = (Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK, Purpose.STREAM)
 """The purposes of the connections to each peer."""
-
-R = TypeVar("R")
 
 
 class Transport:
@@ -273,7 +268,7 @@ class Transport:
         try:
             address = await links[Purpose.CONTROL].locate(links[Purpose.CONTROL].last_address)
             (await self._dial(address, Purpose.JOIN, node_id, self._times.probe_ms)).abort()
-        except (PortClosed, OtherNode, OtherCluster):
+        except PortClosed, OtherNode, OtherCluster:
             return not self.is_up(node_id) and not self._acceptor.is_connected(node_id)
         except TransportError as error:
             logger.debug("probing node %d: %s", node_id, error)
@@ -287,7 +282,7 @@ class Transport:
             return False
         return connection.send(message)
 
-    async def request(self, node_id: int, request: Request[R], timeout_ms: float) -> R:
+    async def request[R](self, node_id: int, request: Request[R], timeout_ms: float) -> R:
         """Send a request to a node. Returns the response. The caller checks its error code.
 
         The timeout doesn't run while the request or its response waits for a full link.
@@ -314,7 +309,7 @@ class Transport:
 
         return (self._now_ms() - max(opened_ms)) / 1000
 
-    async def ask(self, address: Address, request: Request[R], timeout_ms: float) -> R:
+    async def ask[R](self, address: Address, request: Request[R], timeout_ms: float) -> R:
         """Send a single request to an address, to join a cluster or to look for other nodes.
 
         If a known peer answers, its link also tries that address from then on. Raises PeerUnreachable, HelloRefused,
@@ -437,7 +432,7 @@ class Transport:
             connection.check(now_ms, may_rest=are_all_up and connection.purpose is not Purpose.CONTROL)
         self._acceptor.check()
 
-    async def _call(self, connection: DialedConnection, request: Request[R], timeout_ms: float) -> R:
+    async def _call[R](self, connection: DialedConnection, request: Request[R], timeout_ms: float) -> R:
         response: asyncio.Future[R] = connection.call(request)
         try:
             async with self._awake.timeout(timeout_ms / 1000, connection.advanced_s):

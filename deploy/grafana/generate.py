@@ -1,7 +1,5 @@
 """Defines the dashboards. Running this file writes their JSON, and ``--check`` only tests whether it is up to date."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How the dashboards look: four kinds of panel, and a dashboard that lays them out in rows."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Mapping, Sequence
@@ -30,9 +28,9 @@ NOTHING = -2
 
 Panel = Any
 """A panel's builder. The Grafana SDK has no common base class for them."""
-Queries = Mapping[str, str]
+type Queries = Mapping[str, str]
 """Maps the legend of each series to its PromQL query."""
-States = Mapping[int, tuple[str, str]]
+type States = Mapping[int, tuple[str, str]]
 """Maps a metric's value to the text and the colour that show it."""
 
 

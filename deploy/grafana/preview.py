@@ -5,8 +5,6 @@ draws each dashboard from its JSON and Prometheus' answers, into ``docs/pictures
 It needs npm, to install uPlot.
 """
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The PromQL that the dashboards are made of."""
 
-from __future__ import annotations
-
 from panels import BY_NODE
 
 # Label matchers. The job $nodes scrapes /metrics, and the job $cluster scrapes /metrics/kafka.

@@ -3,8 +3,6 @@
 Each module is imported on first use, to keep startup fast.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from importlib import import_module

@@ -1,7 +1,5 @@
 """AddOffsetsToTxn: add a group's partition of ``__consumer_offsets`` to a transaction (KIP-98)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """AddPartitionsToTxn: add partitions to a transaction before writing to them (KIP-98, KIP-890)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """AlterClientQuotas: set or remove the quotas of users, clients and addresses (KIP-546)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_client_quotas import EntityData
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Float64, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct

@@ -1,7 +1,5 @@
 """AlterConfigs: replace all the dynamic settings of topics and brokers (KIP-133)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

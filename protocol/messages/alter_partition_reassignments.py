@@ -4,8 +4,6 @@ Two tagged fields are WalrusMQ's own. One moves leadership to the next node, and
 In both cases the broker chooses the nodes.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct

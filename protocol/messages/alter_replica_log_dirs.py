@@ -1,7 +1,5 @@
 """AlterReplicaLogDirs: move replicas to another data folder of the same node (KIP-113)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """AlterShareGroupOffsets: set the start offsets of a share group that has no members."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ApiVersions: which APIs, versions and features a node offers (KIP-35, KIP-511, KIP-584)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct

@@ -1,7 +1,5 @@
 """WalrusMQ only: a node's clients, and the evidence of those that misbehave. DescribeCluster carries these."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Float64, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, struct
 

@@ -1,7 +1,5 @@
 """ConsumerGroupDescribe: the state, members and assignments of groups with the protocol of KIP-848."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

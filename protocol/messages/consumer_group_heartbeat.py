@@ -1,7 +1,5 @@
 """ConsumerGroupHeartbeat: members of a KIP-848 group use it to join, get their partitions, stay alive and leave."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -4,8 +4,6 @@ Keys and values have an int16 prefix, as in ``group_records``. A null value dele
 target assignment and the topics that each pattern matches. We recompute both after loading.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bytes, Int8, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct

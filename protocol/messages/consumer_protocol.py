@@ -3,8 +3,6 @@
 Each message is prefixed with its version, as an int16.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bytes, Int32, String
 from walrusmq.protocol.schema import field, message, struct
 

@@ -1,7 +1,5 @@
 """CreateAcls: add access rules (KIP-140, KIP-290)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """CreatePartitions: raise the number of a topic's partitions (KIP-195)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """CreateTopics: create topics, or say what would happen (KIP-4, KIP-525)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """DeleteGroups: delete empty groups with their offsets (KIP-229)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """DeleteShareGroupOffsets: delete what a share group without members has stored for topics."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """DeleteTopics: delete topics by name (KIP-4). Version 6 also accepts ids (KIP-516)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -4,8 +4,6 @@ Extra information goes in our own tagged fields, from tag 10000 on. They are sen
 skip them.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport, GroupOutlook

@@ -1,7 +1,5 @@
 """DescribeConfigs: the settings of topics and brokers, with where each came from (KIP-133, KIP-226)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

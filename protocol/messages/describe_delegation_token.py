@@ -1,7 +1,5 @@
 """DescribeDelegationToken: list tokens (KIP-48)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bytes, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """DescribeGroups: the state and the members of groups of the classic protocol."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct

@@ -1,7 +1,5 @@
 """DescribeLogDirs: how much of each disk the partitions take (KIP-113, KIP-827)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

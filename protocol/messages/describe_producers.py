@@ -1,7 +1,5 @@
 """DescribeProducers: the producers that write to partitions (KIP-664)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

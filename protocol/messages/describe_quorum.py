@@ -1,7 +1,5 @@
 """DescribeQuorum: the voters and observers of the metadata log (KIP-595, KIP-836, KIP-853)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

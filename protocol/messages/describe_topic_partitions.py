@@ -3,8 +3,6 @@
 Segments and replicas, which Kafka has no fields for, come in tagged fields of our own, and only on request.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct

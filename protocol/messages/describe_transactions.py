@@ -1,7 +1,5 @@
 """DescribeTransactions: the state of transactional ids (KIP-664)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct

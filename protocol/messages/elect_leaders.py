@@ -1,7 +1,5 @@
 """ElectLeaders: let partitions be led by their preferred nodes, or by any that is left (KIP-183, KIP-460)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

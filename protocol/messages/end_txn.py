@@ -1,7 +1,5 @@
 """EndTxn: commit or abort a transaction (KIP-98, KIP-890)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """Fetch: read batches from partitions, for consumers and for fetch sessions (KIP-227)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.protocol.primitives import Array, Int8, Int16, Int32, Int64, Records, String, Uuid

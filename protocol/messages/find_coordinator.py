@@ -1,7 +1,5 @@
 """FindCoordinator: which node coordinates a group or a transactional id."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

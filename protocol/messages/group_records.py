@@ -3,8 +3,6 @@
 Each has an int16 prefix: the record type for a key, and the version for a value.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bytes, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct

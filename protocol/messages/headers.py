@@ -1,7 +1,5 @@
 """The headers that precede the body of every frame. KIP-482 added the flexible forms."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Int16, Int32, String
 from walrusmq.protocol.schema import field, message
 

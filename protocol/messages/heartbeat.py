@@ -1,7 +1,5 @@
 """Heartbeat: a group member reports that it is alive, and learns of rebalances."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """IncrementalAlterConfigs: change individual settings of topics and brokers (KIP-339)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """InitProducerId: give a producer its id and epoch (KIP-98, KIP-360)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message
 

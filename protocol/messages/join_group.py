@@ -1,7 +1,5 @@
 """JoinGroup: become a member of a group, or take part in its rebalance."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

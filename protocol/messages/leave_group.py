@@ -1,7 +1,5 @@
 """LeaveGroup: leave a group, or remove members from it (KIP-345)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ListConfigResources: the resources that have settings of their own (KIP-1142)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int8, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ListGroups: the groups that a node coordinates."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, String

@@ -1,7 +1,5 @@
 """ListOffsets: find an offset by timestamp, or the earliest, the latest and other special ones."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ListPartitionReassignments: which partitions are moving to other replicas (KIP-455)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ListTransactions: the transactional ids that a node coordinates (KIP-664, KIP-994, KIP-1152)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String

@@ -1,7 +1,5 @@
 """Metadata: which nodes there are, and who leads which partition."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """OffsetDelete: delete a group's offsets for topics that it isn't subscribed to (KIP-496)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

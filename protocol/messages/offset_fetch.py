@@ -1,7 +1,5 @@
 """OffsetFetch: read a group's committed offsets. Since version 8, a request may name several groups (KIP-709)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """OffsetForLeaderEpoch: where a leader epoch ended, for consumers that check for truncation (KIP-320)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """Produce: append record batches to partitions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Records, String, Uuid

@@ -1,7 +1,5 @@
 """RemoveRaftVoter: remove a voter from the metadata log's quorum (KIP-853)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """RenewDelegationToken: extend a token's life (KIP-48)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, Int16, Int32, Int64
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """SaslAuthenticate: one step of a login."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, Int16, Int64, String
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """SaslHandshake: a client chooses how to log in."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int16, String
 from walrusmq.protocol.schema import Request, field, message
 

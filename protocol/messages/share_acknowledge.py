@@ -1,7 +1,5 @@
 """ShareAcknowledge: acknowledge records of a share group without fetching (KIP-932)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.share_fetch import AcknowledgementBatch as AcknowledgementBatch
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct

@@ -1,7 +1,5 @@
 """ShareFetch: acknowledge records of a share group, and acquire more (KIP-932)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG

@@ -1,7 +1,5 @@
 """ShareGroupDescribe: the state, members and assignments of share groups."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ShareGroupHeartbeat: how members of share groups (KIP-932) join, stay and leave."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

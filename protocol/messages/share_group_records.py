@@ -4,8 +4,6 @@ Keys and values have an int16 prefix, as in ``group_records``. A null value dele
 stored.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bytes, Int8, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 

@@ -1,7 +1,5 @@
 """SyncGroup: the leader hands out the assignments of a generation, each member gets its own."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bytes, Int16, Int32, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

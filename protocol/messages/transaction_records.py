@@ -1,7 +1,5 @@
 """The records of ``__transaction_state``: the key and value in which Kafka keeps a transactional id."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct

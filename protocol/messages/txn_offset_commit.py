@@ -1,7 +1,5 @@
 """TxnOffsetCommit: store a group's offsets as part of a transaction (KIP-98, KIP-447)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

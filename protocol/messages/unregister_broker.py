@@ -1,7 +1,5 @@
 """UnregisterBroker: a broker leaves the cluster for good (KIP-500)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32
 from walrusmq.protocol.schema import Request, field, message

@@ -1,7 +1,5 @@
 """WriteTxnMarkers: end a transaction in some partitions. Operators use it to abort one (KIP-664)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -4,8 +4,6 @@ Clients' batches are handled by `record_bytes` instead, since objects need far m
 Invalid input raises CorruptMessage, InvalidRecord, MessageTooLarge, CodecMissing or UnsupportedCompressionType.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from struct import Struct
@@ -32,7 +30,7 @@ _INT32 = Struct(">i")
 _NO_ATTRIBUTES_OR_DELAY = b"\0\0"
 _NO_HEADERS = b"\0"
 
-Headers = tuple[tuple[str, bytes | None], ...]
+type Headers = tuple[tuple[str, bytes | None], ...]
 
 
 class Record(NamedTuple):

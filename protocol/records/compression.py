@@ -4,8 +4,6 @@ gzip comes from the standard library, lz4 from a dependency; snappy and zstd nee
 decompressed safely: the result has at most `max_bytes`, or there is one of the errors that `decompress` names.
 """
 
-from __future__ import annotations
-
 import mmap
 import sys
 from collections.abc import Iterator
@@ -37,7 +35,7 @@ ROOM_IS_FULL = "failed to write whole buffer"
 
 _INT32 = Struct(">i")
 
-Packed = bytes | bytearray | memoryview
+type Packed = bytes | bytearray | memoryview
 
 
 class Codec(IntEnum):

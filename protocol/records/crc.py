@@ -5,8 +5,6 @@ it runs at 10 to 30 GB/s. It keeps the GIL below 32 KiB, where releasing it woul
 releases it for larger buffers.
 """
 
-from __future__ import annotations
-
 from importlib.machinery import PathFinder
 from importlib.util import module_from_spec
 from types import ModuleType

@@ -4,8 +4,6 @@ Neighbouring records nearly always have timestamp deltas of the same width. With
 every varint up to the value's size is at a known place. A *form* is the `Struct` for one such layout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from struct import Struct
@@ -25,8 +23,8 @@ NULL = 1
 NO_SPAN = 1 << 29
 """Stands for a size that is negative, or takes more than two bytes. No record adds up with it."""
 
-Unpack = Callable[[bytes, int], tuple[Any, ...]]
-Forms = list[tuple[Unpack, int]]
+type Unpack = Callable[[bytes, int], tuple[Any, ...]]
+type Forms = list[tuple[Unpack, int]]
 """By the first byte of a key's size: the reader of the record, and where the value's size is in the record.
 
 The reader returns the length, the timestamp delta, the offset delta, the key and the value's size, all still encoded.

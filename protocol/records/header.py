@@ -4,8 +4,6 @@ The records after the header stay as the producer encoded them. The checksum doe
 leader epoch, so a broker can set those cheaply. Changing the attributes or timestamps needs a new checksum.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ Both have their magic at byte 16. So one walk over sizes and magics tells them a
 of a partition is exactly one batch of magic 2; the codes are those of Kafka 4.4, the same in Produce 3 to 13.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 

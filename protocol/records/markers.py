@@ -4,8 +4,6 @@ Kafka stores the coordinator's epoch in a marker, and clients ignore it. We use 
 *number*, a counter per producer id. It lets a partition recognise a delayed marker of an earlier transaction.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import NamedTuple
 

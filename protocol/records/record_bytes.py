@@ -8,8 +8,6 @@ Offsets and timestamps in records are relative to the batch's header, so a recor
 batch with the same base offset and base timestamp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, MessageTooLarge
@@ -33,12 +31,12 @@ MAX_HEADERS = 1_000_000
 STEPS_BEFORE_PAUSE = 32
 """Records or headers between two calls of `pause`: about a tenth of a millisecond."""
 
-RecordParts = tuple[int, int, int, int, int, int, int, int]
+type RecordParts = tuple[int, int, int, int, int, int, int, int]
 """(start, end, timestamp delta, offset delta, where the key starts, its bytes, where the value starts, its bytes).
 
 A key or value that is null has -1 bytes.
 """
-Pause = Callable[[], object]
+type Pause = Callable[[], object]
 """Called periodically, so that a long walk on a thread lets others run. An exception from it ends the walk."""
 
 

@@ -5,8 +5,6 @@ exactly at `end`. At the first batch that is torn or wrong they raise CorruptLog
 yielded before is good. `read(size, position)` is a pread: it returns fewer bytes only at the end of the file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from walrusmq._pickling import PicklableError
@@ -19,7 +17,7 @@ HEADER_SCAN_BLOCK_BYTES = 64 * 1024
 VERIFIED_SCAN_BLOCK_BYTES = 256 * 1024
 """How much a verifying scan keeps in memory, whatever the size of a batch. It fits the processor's cache."""
 
-Read = Callable[[int, int], bytes]
+type Read = Callable[[int, int], bytes]
 
 _new_tuple = tuple.__new__
 

@@ -4,8 +4,6 @@ It never refuses a batch. It gives up on anything else, and `record_bytes.walk` 
 place, because a call for each would cost more than all the rest. In a long batch, `forms` read them faster still.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable
 from itertools import repeat
@@ -74,7 +72,7 @@ def skim(
                 at, nulls = _skim_run(records, at, indexes, deltas, keys)
                 null_keys += nulls
                 done = indexes.stop
-    except (IndexError, InvalidRecord):
+    except IndexError, InvalidRecord:
         return None
 
     if at != len(records):
@@ -160,7 +158,7 @@ def _skim_by_forms(
             at += size
         else:
             return at, indexes.stop
-    except (IndexError, InvalidRecord, struct.error):
+    except IndexError, InvalidRecord, struct.error:
         pass  # no form fits this record, so `_skim_run` judges it
     return at, indexes[codes.index(code)]
 

@@ -1,7 +1,5 @@
 """The numbers inside records: int64 as zigzag varints, 7 bits a byte, the lowest first, the sign in the lowest bit."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.errors import InvalidRecord
 
 MAX_INT64 = 2**63 - 1

@@ -1,7 +1,5 @@
 """A partition that consumers read on a follower of its open segment (KIP-392)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.segments.chain import Chain

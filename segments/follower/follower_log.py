@@ -4,8 +4,6 @@ The follower also maintains the indexes, transactions and producer state, so tha
 fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

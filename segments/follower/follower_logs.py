@@ -6,8 +6,6 @@ clean shutdown, the report names only that segment. If it had to scan for the en
 whatever corrupt this log may have shortened others, and no scan would notice that.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -47,7 +45,7 @@ class StoredReplica(NamedTuple):
     is_offered: bool = False
 
 
-FindReplica = Callable[[], StoredReplica]
+type FindReplica = Callable[[], StoredReplica]
 """Describes a replica that has to be recovered. Raises OSError."""
 
 

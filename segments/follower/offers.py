@@ -4,8 +4,6 @@ Before a node seals a segment, it sends an *offer* to the replicas of the next s
 numbers of idempotent producers, so that duplicates are still detected after the leader has changed.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from walrusmq.runtime.disk.files import Files

@@ -14,8 +14,6 @@ The fast path of Produce bypasses this module while `Partition.intake` is DIRECT
 `AppendQueue.prepare_now`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -86,7 +84,7 @@ MAX_THREADS = 4
 MAX_PREPARING_S = 0.002
 """How long one iteration of the event loop prepares small batches as they arrive. The rest wait for a slice."""
 
-AskAboutEarlier = Callable[[Partition, memoryview, Callable[[], None]], None]
+type AskAboutEarlier = Callable[[Partition, memoryview, Callable[[], None]], None]
 """Asks all nodes whether an unknown producer has sent batches before the given one, and calls back if it hasn't."""
 
 _new_tuple = tuple.__new__

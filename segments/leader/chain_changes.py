@@ -4,8 +4,6 @@
 Obsolete files are removed after ``file.delete.delay.ms``, so that a running backup still finds them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -7,8 +7,6 @@ again at offset 1. Two in a row make kafka-go panic. So a read passes over them,
 If no record follows, the consumer must still reach the partition's end. It gets a `gap_marker` then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ once all members have it, and have synced it if the topic requires that.
 Everything here runs on the event loop. Reads are in ``partition_reads``.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from enum import Enum
@@ -74,10 +72,10 @@ class SegmentStopped(NotLeaderOrFollower):
     """The open segment no longer accepts appends, so nothing was written. The next segment opens shortly."""
 
 
-RequestRollover = Callable[["Partition", RolloverReason], object]
+type RequestRollover = Callable[[Partition, RolloverReason], object]
 """Starts the rollover of a partition. The second argument is the reason."""
 
-Boundary = tuple[int, int, int]
+type Boundary = tuple[int, int, int]
 """A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
 
 

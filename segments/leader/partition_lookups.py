@@ -4,8 +4,6 @@ ListOffsets asks for offsets by timestamp, OffsetForLeaderEpoch for the end of a
 segments.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from walrusmq.protocol.errors import (
@@ -40,7 +38,7 @@ async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[in
             place = log.place()
             try:
                 found = await first_in_log(files, searches, log.file, log.indexes, place, timestamp, start_offset)
-            except (KafkaStorageError, CorruptLog):
+            except KafkaStorageError, CorruptLog:
                 partition.mark_suspect(log.segment.first_offset)
                 raise
     except (OSError, CorruptLog) as error:

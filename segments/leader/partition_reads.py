@@ -5,8 +5,6 @@ The region's file is *pinned*, so it stays open until the caller unpins it. Reco
 returned as bytes. If the records aren't available yet, the caller can wait for them with `ReadablePartition.watch`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from functools import partial

@@ -6,8 +6,6 @@ batches to `prepare_batch` on a thread (see `append_queue`). The checks, their o
 4.4. As in Kafka, the header's maximum timestamp is recomputed from the records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
@@ -109,7 +107,7 @@ def prepare_batch(batch: memoryview, config: LogConfig, now_ms: int) -> memoryvi
         records = decompress(header.codec, batch[HEADER_BYTES:], config.max_unpacked_bytes)
     except CorruptMessage as error:  # which clients would pointlessly retry
         raise InvalidRecord(str(error)) from None
-    except (CodecMissing, MessageTooLarge):
+    except CodecMissing, MessageTooLarge:
         if config.needs_keys or config.codec not in (None, header.codec):
             raise
         return batch  # a limit on age alone doesn't keep a producer out, and the append still checks the header

@@ -3,8 +3,6 @@
 A *sender* is a client connection. A *ticket* is the coordinator's permission to open a transaction in a partition.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable
@@ -15,7 +13,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.transaction_admission import Origin, Ticket
 from walrusmq.segments.leader.validation import Appended
 
-Done = Callable[["Appended | KafkaError"], None]
+type Done = Callable[[Appended | KafkaError], None]
 """A callback that gets the outcome of a queued append: its offsets, or an error."""
 
 

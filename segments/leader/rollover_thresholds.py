@@ -4,8 +4,6 @@
 limit, so that a fast producer can't make it much larger than that.
 """
 
-from __future__ import annotations
-
 from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log_config import LogConfig

@@ -4,13 +4,10 @@ Sealing syncs the log, determines its final metadata, and writes its indexes and
 rebuilt from the logs, so a full disk doesn't prevent a seal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import CorruptLog
@@ -28,8 +25,6 @@ from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.reads.lookups import batch_with_max_timestamp
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 from walrusmq.segments.sync_policy import ever_syncs, store_start
-
-T = TypeVar("T")
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -156,7 +151,7 @@ async def _wait_for_sync(partition: Partition) -> None:
     await ended
 
 
-async def _run(partition: Partition, work: Callable[[], T]) -> T:
+async def _run[T](partition: Partition, work: Callable[[], T]) -> T:
     """Run `work` on the file thread. Raises SegmentGone if the partition is gone before or after the work."""
     _check_present(partition)
     result = await partition.resources.file_thread(partition.log.folder).run(work)

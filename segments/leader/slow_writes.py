@@ -8,8 +8,6 @@ The event loop still does the steps before and after the write (see `validate`).
 a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -6,8 +6,6 @@ transactions, and tickets and markers carry that number. So a batch can't be app
 and a late marker can't end the next transaction.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import InvalidProducerEpoch, InvalidTxnState

@@ -6,8 +6,6 @@ records are unreadable, all consumers skip it, and the node logs that. If the di
 log is repaired instead.
 """
 
-from __future__ import annotations
-
 import logging
 from asyncio import Future
 from functools import partial

@@ -4,8 +4,6 @@ The checks need only the batch's header: the lease, the topic's limits, the prod
 transaction. Checks of the records themselves are in ``preparation``.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol, final
 
 from walrusmq.protocol.errors import (
@@ -61,7 +59,7 @@ class Appended(NamedTuple):
     """Whether the batch is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
 
 
-ValidatedBatch = tuple[int, int, int, int, int, int, int]
+type ValidatedBatch = tuple[int, int, int, int, int, int, int]
 """A batch that is ready to be written. It is a plain tuple, because that is faster: size, entries, largest timestamp,
 log append time, and the producer's id, epoch and first sequence number."""
 

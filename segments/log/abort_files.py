@@ -4,8 +4,6 @@ read_committed consumers need the list to skip aborted records. The segment's me
 aborts, so a missing file is noticed, and rebuilt from the log.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable
 from struct import Struct

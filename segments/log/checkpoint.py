@@ -5,8 +5,6 @@ of all partitions to the *clean shutdown file*, so that the next start scans not
 before it appends anything.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from struct import Struct
 
@@ -97,7 +95,7 @@ def write_checkpoint(files: Files, folder: PartitionFolder, point: RecoveryPoint
     write_whole(files, path, wrap(_CHECKPOINT_KIND, _VERSION, point.encode()))
 
 
-Points = dict[tuple[bytes, int], RecoveryPoint]
+type Points = dict[tuple[bytes, int], RecoveryPoint]
 """The exact ends of partitions by (topic id, partition)."""
 
 

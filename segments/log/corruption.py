@@ -4,8 +4,6 @@ A log is batches back to back. A write that was cut short leaves a torn tail, wi
 different: a bit has flipped or a sector is gone, and the batches after it are intact.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Sequence
@@ -237,7 +235,7 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
         try:
             copy_out(files, path, ranges, kept_path)
             if not is_tail:
-                copy_out(files, path, list(map(ByteRange, starts, ends)), path + UNFINISHED)
+                copy_out(files, path, list(map(ByteRange, starts, ends, strict=False)), path + UNFINISHED)
         except OSError:
             for unfinished in (path + UNFINISHED, kept_path):
                 with suppress(OSError):  # the first error is the one to report

@@ -5,8 +5,6 @@ synced. A line is added only after that sync, so the list may be incomplete, but
 shutdown removes the list, because it records the exact end of every log instead.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -6,8 +6,6 @@ list, and other nodes copy it. It is never rebuilt from the log, because a corru
 the file, any rising offsets are accepted.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from struct import Struct

@@ -5,8 +5,6 @@ that is being sent or synced) stays open until the last pin is gone, even if the
 but `OpenFile.fd` are made on the event loop's thread.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from walrusmq.runtime.disk.files import Files

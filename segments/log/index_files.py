@@ -8,8 +8,6 @@ A log of small batches also has a `.sums` file, with four bytes for each entry o
 blocks nor a rebuild, because a wrong sum only sends a read to the slower check (see `running_sums`).
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from array import array
@@ -34,7 +32,7 @@ Scanning that much takes a single read, so small segments need no index files.
 _HEAD = Struct("<IIQ")  # CRC-32C of all that follows it, entries, covered position
 _CRC_BYTES = 4
 
-Columns = tuple["array[int]", "array[int]"]
+type Columns = tuple["array[int]", "array[int]"]
 
 
 def encode_block(columns: Columns, start: int, end: int, covered: int) -> bytes:

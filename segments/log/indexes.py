@@ -5,8 +5,6 @@ read: the place to start walking from, and the place to stop. The time index has
 holds the largest timestamp before its batch. Timestamps may decrease, but their running maximum never does.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable

@@ -12,8 +12,6 @@ Three facts distinguish corruption from an interrupted write:
 - A file that has had a frame keeps its first entry's header, even if it is cleared. Only corruption removes that.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable, Iterator

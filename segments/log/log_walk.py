@@ -3,8 +3,6 @@
 The index has an entry for about every 4 KiB, so a search reads very little of the file.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 
 from walrusmq.protocol.errors import KafkaStorageError

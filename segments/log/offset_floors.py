@@ -5,8 +5,6 @@ sealed. But the repair comes first, and removes the evidence of the loss. If the
 the next recovery how far to skip. Replicated segments don't use it, because their other replicas know the end.
 """
 
-from __future__ import annotations
-
 import logging
 from struct import Struct
 

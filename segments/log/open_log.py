@@ -1,7 +1,5 @@
 """The log file of a partition's open segment: where it ends, how far it is synced, and the write that moves its end."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Files are named after their segment's id. Compaction rewrites a log under a new 
 the name. Files with unexpected records aren't deleted, but *set aside*: moved to a folder for the operator.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterable, Sequence

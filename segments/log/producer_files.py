@@ -4,8 +4,6 @@ With this file, recovery can find the sequence numbers of idempotent producers f
 or invalid, it is rebuilt from earlier segments.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from functools import partial

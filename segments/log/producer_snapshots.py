@@ -1,7 +1,5 @@
 """A snapshot of the producer state as bytes. Each release has appended a section, so older snapshots stay readable."""
 
-from __future__ import annotations
-
 import struct
 from struct import Struct
 

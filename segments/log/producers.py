@@ -10,8 +10,6 @@ with an open transaction or a recent commit or abort marker is never evicted. Ot
 wrong transaction.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from itertools import islice
@@ -147,7 +145,7 @@ class ProducerSnapshot(NamedTuple):
     transactions: TransactionState = NO_TRANSACTIONS
 
 
-Snapshot = list[ProducerSnapshot]
+type Snapshot = list[ProducerSnapshot]
 """A copy of the state that can be encoded on another thread."""
 
 

@@ -6,8 +6,6 @@ checkpoint. A *torn tail* is an unfinished write at the end, and is truncated. B
 checkpoint, the index, the journal and the record of the last shutdown are the *proofs* of how much was synced.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ that proves nothing, and the batches are checked one by one. A missing or wrong 
 Appends and compaction compute the sums. In any other log of tiny batches, the first reader fills them in for the next.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 

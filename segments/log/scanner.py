@@ -4,8 +4,6 @@ A batch's checksum leaves out its offset, its length and its leader epoch. A wro
 offset and the epoch are compared with what the metadata says about the log, which is its `LogPlace`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import NamedTuple

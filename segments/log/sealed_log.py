@@ -5,8 +5,6 @@ reported, and reads wait for the repair. If none is coming, as on a full disk, t
 never changed here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict
@@ -49,7 +47,7 @@ class IndexBeingRebuilt(KafkaStorageError):
     """The segment can be read again in a moment: its index is being rebuilt from the log, or the log is repaired."""
 
 
-ReportCorruption = Callable[[PartitionFolder, SealedSegment, str], bool]
+type ReportCorruption = Callable[[PartitionFolder, SealedSegment, str], bool]
 """See `StoreResources.report_corruption`."""
 
 

@@ -4,8 +4,6 @@ Like a batch, they are first written without a sync. Then either the journal kee
 may rely on them before that.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from walrusmq.runtime.disk.files import Files

@@ -3,8 +3,6 @@
 The node never reads or removes them. An operator decides whether to move them back or delete them.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 from walrusmq.runtime.disk.files import Files

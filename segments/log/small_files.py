@@ -4,8 +4,6 @@ They are replaced atomically, by writing a temporary file and renaming it. An in
 because a log can be read without any of them.
 """
 
-from __future__ import annotations
-
 import errno
 import sys
 from array import array

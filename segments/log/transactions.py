@@ -6,8 +6,6 @@ leader, the followers and a recovery all get the same result.
 A *marker* is the control batch that commits or aborts a transaction. An *abort* is an aborted transaction.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections import deque
@@ -71,7 +69,7 @@ class Aborts:
         return len(self.marker_offsets)
 
     def __iter__(self) -> Iterator[Abort]:
-        return map(Abort, self.producer_ids, self.first_offsets, self.marker_offsets)
+        return map(Abort, self.producer_ids, self.first_offsets, self.marker_offsets, strict=False)
 
     @property
     def size_bytes(self) -> int:

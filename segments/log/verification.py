@@ -5,8 +5,6 @@ The work is done on the event loop, like the `sendfile` that follows it. So each
 goes to a thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ response. So a response must not list an aborted transaction whose marker comes 
 client would skip committed records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple

@@ -8,8 +8,6 @@ vain. So each lookup has a cost limit. Beyond the limit, the answer is the first
 timestamp. All matching records are in or after that batch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -35,7 +33,7 @@ HEADER_COST_BYTES = 256
 RECORD_COST_BYTES = 64
 """The minimum cost of a record."""
 
-SearchRemote = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | None"]]
+type SearchRemote = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | None"]]
 """As `search_sealed`, for a segment that other nodes hold (see `RemoteReader`)."""
 
 
@@ -147,7 +145,7 @@ async def search_sealed(
             offset = max(start_offset, run.first_offset)
             if found := await first_in_log(files, searches, log.file, indexes, place, timestamp, offset):
                 return found
-    except (CorruptLog, FileNotFoundError):
+    except CorruptLog, FileNotFoundError:
         log.repair()
         raise
     return None

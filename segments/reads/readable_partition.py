@@ -4,8 +4,6 @@ A node may serve whatever it has below a high watermark of the leader. All membe
 takes them back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

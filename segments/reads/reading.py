@@ -4,8 +4,6 @@ A *region* is a byte range of a log, which can be sent without copying it. Its f
 until the caller unpins it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable
 from functools import partial
@@ -30,7 +28,7 @@ MAX_RANGES = 1000
 NOTHING_HERE = b""
 """Returned by `ReadRemote` if the segment has nothing at or after the offset."""
 
-ReadRemote = Callable[[SealedSegment, int, int, bool], FileRegion | bytes | None]
+type ReadRemote = Callable[[SealedSegment, int, int, bool], FileRegion | bytes | None]
 """Reads whole batches from a segment that other nodes hold, starting at an offset (see `RemoteReader`)."""
 
 
@@ -158,7 +156,7 @@ def _read_verified(
         return read()
     except IndexBeingRebuilt:
         raise
-    except (CorruptLog, KafkaStorageError, FileNotFoundError):
+    except CorruptLog, KafkaStorageError, FileNotFoundError:
         log.repair()
 
     try:

@@ -3,8 +3,6 @@
 The file tells the next start that everything was synced, so that it needn't scan the logs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ The folder has two parts, ``metadata/`` and ``topics/``, which may be restored s
 that shows whether the part is the original or a copy. See ``stamps``.
 """
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.runtime.disk.files import CLOSED_MODE, Files

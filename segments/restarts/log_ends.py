@@ -7,8 +7,6 @@ The file is overwritten in place, and never synced. Each entry has a checksum, a
 torn or outdated file only proves less.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 from struct import Struct

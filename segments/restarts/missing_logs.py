@@ -5,8 +5,6 @@ rewritten it meanwhile. That is as good as the known one, but only together with
 values for whose sake compaction has removed older ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.runtime.disk.files import Files

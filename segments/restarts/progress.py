@@ -6,8 +6,6 @@ lower count. A backup of the whole folder brings back both, but then the stamp h
 Both files name the stamp that they belong to. So each start and shutdown, which makes a new stamp, ends their meaning.
 """
 
-from __future__ import annotations
-
 import logging
 from struct import Struct
 from typing import NamedTuple

@@ -7,8 +7,6 @@ Each compaction writes a segment's log under a new *generation* number. To *set 
 for the operator.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Iterable, Sequence

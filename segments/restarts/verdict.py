@@ -8,8 +8,6 @@ says how to read those two, and everything else gets the second. A start removes
 loss in a stamp or in ``topics/run``. An interrupted start then leads to the same actions.
 """
 
-from __future__ import annotations
-
 from enum import Enum, Flag, auto
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ It runs on a thread of its own. Existing files never change. A new generation ge
 metadata log records them. Files that are never recorded are removed later.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import deque
 from collections.abc import Generator, Iterable, Iterator, Sequence

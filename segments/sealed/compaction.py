@@ -10,8 +10,6 @@ A commit or abort marker stays as long as its transaction has records, and is th
 A batch whose records can't be read (malformed or too large) is kept, and so are the records that it might replace.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections import defaultdict

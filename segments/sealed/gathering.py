@@ -5,8 +5,6 @@ log whose pieces the metadata still lists. A log's name says only where it ends.
 from all *stray* logs, which are those that the metadata doesn't list. All calls run on a thread, and may raise OSError.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 from collections import deque

@@ -1,7 +1,5 @@
 """Reads this node's replicas of sealed segments on behalf of the nodes that now lead their partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -26,7 +24,7 @@ from walrusmq.segments.segment import Abort, SealedSegment
 MAX_OPEN = 256
 """How many segments keep their files open."""
 
-Key = tuple[bytes, int, int, int]
+type Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and generation."""
 
 

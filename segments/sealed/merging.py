@@ -3,8 +3,6 @@
 Each segment costs memory, files and an object, however small it is. The segments of a run are its *pieces*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from walrusmq.runtime.timing.time_slicer import Steps

@@ -3,8 +3,6 @@
 All calls are made on a thread, and may raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from contextlib import suppress

@@ -15,8 +15,6 @@ If a round has small appends to several logs, they share one sync of the `journa
 journal: it syncs the logs' own files, so that the journal can be emptied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging
@@ -58,8 +56,8 @@ class _SyncPriority(Enum):
     NOBODY = auto()
 
 
-_Start = tuple[SegmentStart, "asyncio.Future[bool]"]
-_Handed = tuple[list[LogSync], _SyncPriority]
+type _Start = tuple[SegmentStart, "asyncio.Future[bool]"]
+type _Handed = tuple[list[LogSync], _SyncPriority]
 
 
 class CommitThread:
@@ -398,7 +396,7 @@ def _count_records(sync: LogSync) -> int:
     return offsets - unused
 
 
-Acknowledged = Callable[[KafkaError | None], None]
+type Acknowledged = Callable[[KafkaError | None], None]
 
 
 def settles(outcome: asyncio.Future[KafkaError | None]) -> Acknowledged:

@@ -10,8 +10,6 @@ The first files of a new segment (`SegmentStart`) go the same way, so that many 
 The journal only saves time. If it is full, or the disk refuses it, the commit thread syncs each file instead.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math
@@ -21,7 +19,6 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from threading import Lock
-from typing import TypeVar
 
 from walrusmq.runtime.disk.disk_space import DiskSpace
 from walrusmq.runtime.disk.files import Buffer, Files
@@ -52,7 +49,6 @@ from walrusmq.segments.log.set_aside import path_aside
 
 logger = logging.getLogger("walrusmq.segments")
 
-T = TypeVar("T")
 
 MAX_FILE_BYTES = 32 << 20
 """The limit on the batches in each of the two files, and so on the time of a replay."""
@@ -62,7 +58,7 @@ MIN_STOP_FLUSH_S = 0.2
 """A shutdown syncs logs for at least this long, even if its other steps have used up the time."""
 LOGS_PER_SYNC_THREAD = 16
 
-Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
+type Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
 """A log, a position, the bytes from there on, and the folders that must be synced if the log's file is new."""
 
 
@@ -520,7 +516,7 @@ def _synced_entries(log_ids: Iterable[bytes]) -> bytes:
     return b"".join(pack_entry(log_id, SYNCED, 0, 0) for log_id in log_ids)
 
 
-def in_parallel(sync: Callable[[T], None], logs: Sequence[T], per_thread: int = LOGS_PER_SYNC_THREAD) -> None:
+def in_parallel[T](sync: Callable[[T], None], logs: Sequence[T], per_thread: int = LOGS_PER_SYNC_THREAD) -> None:
     """Call `sync` for each log, on several threads if there are many. Raises what a call has raised.
 
     The syncs are durable only once this returns. It raises OSError if the drive's last flush fails.

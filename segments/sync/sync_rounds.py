@@ -4,15 +4,12 @@ Small appends to several logs are copied to the journal, and share one sync of i
 synced. A round with only one log normally skips the journal, which would add a write and save no sync.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from operator import call
-from typing import TypeVar
 
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.disk.whole_files import read_exactly
@@ -25,7 +22,6 @@ from walrusmq.segments.sync.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES,
 
 logger = logging.getLogger("walrusmq.segments")
 
-T = TypeVar("T")
 
 SHORTEST_SYNC_S = 1e-9
 """The duration that is reported if the clock is too coarse to time a sync. A duration of 0 would mean failure."""
@@ -76,9 +72,9 @@ class LogSync:
         """How long the sync of the file took; 0 if another sync covered it."""
 
 
-SyncDone = Callable[[LogSync], None]
-Started = Callable[[bool], object]
-Report = Callable[[list[LogSync], float], None]
+type SyncDone = Callable[[LogSync], None]
+type Started = Callable[[bool], object]
+type Report = Callable[[list[LogSync], float], None]
 """Called with finished syncs, and the seconds that their shared sync of the journal took (0 if there was none)."""
 
 
@@ -240,7 +236,7 @@ class SyncRounds:
         finally:
             sync.seconds = self._last_sync_s = self._counters.end_sync(started)
 
-    def _for_logs(self, logs: list[OpenLog], sync: Callable[[T], None], what: T) -> None:
+    def _for_logs[T](self, logs: list[OpenLog], sync: Callable[[T], None], what: T) -> None:
         """Make one sync. If it fails, so have the logs that need it."""
         try:
             sync(what)

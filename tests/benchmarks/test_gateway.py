@@ -1,7 +1,5 @@
 """The benchmark of the gateway runs, and has a row for each case."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.gateway import CASES, WIDE_CASES, main

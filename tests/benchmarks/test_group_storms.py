@@ -1,7 +1,5 @@
 """The group benchmarks produce every figure, clean up, and fail if the broker refuses members."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

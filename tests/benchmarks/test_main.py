@@ -1,7 +1,5 @@
 """Every figure can be measured at a small scale."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The benchmark of the object store runs, with a tiny topic."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The table says what was measured."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """During a rolling restart, producing and committing continue, and nothing is lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.restarts import rolling_restart

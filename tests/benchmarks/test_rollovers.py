@@ -1,7 +1,5 @@
 """A rollover's gap is the longest pause near it. Distant pauses and the order of the input don't matter."""
 
-from __future__ import annotations
-
 from benchmarks.rollovers import SEGMENT_ENTRIES, longest_gaps
 
 

@@ -1,7 +1,5 @@
 """The soak run detects resource growth and logged errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.soak import GAUGES, Gauge, problems

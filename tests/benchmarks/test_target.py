@@ -1,7 +1,5 @@
 """The benchmarked broker's log stays out of the results table."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

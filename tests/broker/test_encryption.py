@@ -345,7 +345,7 @@ async def test_a_gateway_asks_for_a_certificate_if_the_listener_that_it_follows_
         try:
             async with await tls_wire(node.gateway_address, trusting(made, pair)) as wire:
                 return bool((await wire.ask(ApiVersionsRequest(), 0)).api_keys)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return False
 
     async with running_node(tmp_path / "data", **given) as node:

@@ -1,7 +1,5 @@
 """Parts that start on their first use."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.broker.on_demand import OnDemand

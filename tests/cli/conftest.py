@@ -1,7 +1,5 @@
 """One broker for all tests of a file, and the stories."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The command line: what it says, on which stream, with which exit code."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import subprocess

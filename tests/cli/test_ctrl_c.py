@@ -1,7 +1,5 @@
 """Ctrl-C and the other stop signals during a command."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable

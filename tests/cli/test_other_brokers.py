@@ -1,7 +1,5 @@
 """The administrative commands with wrong input, and against brokers that aren't WalrusMQ or answer oddly."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterator

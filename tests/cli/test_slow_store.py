@@ -1,7 +1,5 @@
 """``consume`` on a segment that only a slow object store has."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """``walrusmq transactions``, and what transactions mean for the other commands."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Brokers for the clients: one node, and with ``-m soak`` three nodes and Apache Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """Every example in the docstrings of the clients runs, and prints what it says."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import contextlib

@@ -10,8 +10,6 @@ move, and nodes are killed. Whatever happens:
 `test_transaction_histories.py` and `test_share_histories.py` do the same to transactions and to share consumers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

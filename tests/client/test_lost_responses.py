@@ -1,7 +1,5 @@
 """A connection may be lost in place of any response. While the broker is up, the client's call still succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """What other brokers answer: quotas, moved controllers, missing APIs, and groups that aren't made of consumers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

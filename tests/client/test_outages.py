@@ -1,7 +1,5 @@
 """Clients report a killed, paused or cut-off broker process, and lose nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """What a search finds, and that ruling out whole batches hides none of it."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

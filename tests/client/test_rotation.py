@@ -1,7 +1,5 @@
 """The clients follow partitions whose segments travel from node to node, without a metadata request for each."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Entries round-trip, and scanning any bytes gives either correct entries or a fault."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

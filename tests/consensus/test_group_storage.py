@@ -1,7 +1,5 @@
 """The folder as a whole: interrupted first starts, crashes and missing files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -133,7 +131,7 @@ def test_a_suffix_is_replaced_across_files_and_never_comes_back() -> None:
     assert GroupStorage(FOLDER, disk, log_file_bytes=200).open().entries == entries(1, 40, 4)
 
 
-Act = Callable[[GroupStorage], None]
+type Act = Callable[[GroupStorage], None]
 
 
 def each_call(seed: int, prepare: Act, act: Act) -> Iterator[LossyDisk]:

@@ -1,7 +1,5 @@
 """A member notices each log that lacks one of its committed entries, and no other."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from support.disks.lossy_disk import LossyDisk

@@ -1,7 +1,5 @@
 """The durable log: whatever the disk does, confirmed entries are recovered or the log refuses to open."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import random

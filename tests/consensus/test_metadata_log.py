@@ -1,7 +1,5 @@
 """The metadata log of a group of one: what a proposer may rely on."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """The metadata logs of several members: what a proposer on any of them may rely on."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Real logs and drivers under power failures, lost unsynced data and network partitions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

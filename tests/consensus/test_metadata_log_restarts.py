@@ -1,7 +1,5 @@
 """The metadata log across restarts. Acknowledged commands survive snapshots, purges and crashes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Merging several Readies into one sync, and which messages may be sent after it."""
 
-from __future__ import annotations
-
 from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.persistence import gather
 from walrusmq.consensus.raft.types import AppendResponse, HardState, Ready, Snapshot, VoteResponse

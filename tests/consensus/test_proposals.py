@@ -1,7 +1,5 @@
 """Each proposer gets the outcome for its own index and term, and no other."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

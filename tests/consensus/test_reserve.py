@@ -1,7 +1,5 @@
 """The metadata log keeps working on a full disk for as long as its reserve lasts."""
 
-from __future__ import annotations
-
 import pytest
 from support.disks.lossy_disk import LossyDisk
 

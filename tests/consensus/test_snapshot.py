@@ -1,7 +1,5 @@
 """Snapshots: the newest intact one is used, two are kept, and damage is always detected."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """A slow state machine doesn't block the event loop, and does one thing at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 
@@ -28,7 +26,7 @@ class Slow:
     def _decided(self, index: int, term: int, result: Any, refusal: KafkaError | None) -> None:
         self.decided.append((index, result if refusal is None else type(refusal)))
 
-    def _take_long(self) -> Generator[None, None, None]:
+    def _take_long(self) -> Generator[None]:
         for _ in range(STEPS):
             self.now_s += SLICE_S
             yield
@@ -44,7 +42,7 @@ class Slow:
         yield from self._take_long()
         return b"".join(self.applied)
 
-    def _restore(self, data: bytes) -> Generator[None, None, None]:
+    def _restore(self, data: bytes) -> Generator[None]:
         yield from self._take_long()
         self.applied = [data]
 

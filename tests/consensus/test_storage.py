@@ -1,7 +1,5 @@
 """The term and vote are stored atomically, and refused if they are damaged."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

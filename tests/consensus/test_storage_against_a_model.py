@@ -1,7 +1,5 @@
 """Checks a member's folder against a model. After any disk or power failure, it must be in an allowed state."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The images that these tests run. They need a Docker engine, and are skipped without one."""
 
-from __future__ import annotations
-
 import fcntl
 import io
 import os

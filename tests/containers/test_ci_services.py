@@ -1,7 +1,5 @@
 """The manual's service containers for GitHub Actions and GitLab, started as their runners start them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 `CheckedTraffic` fails a test if a record is lost, duplicated or misplaced, or if its consumer group gets stuck.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """deploy/compose.yaml, run by Docker Compose."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

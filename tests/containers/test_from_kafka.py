@@ -1,7 +1,5 @@
 """Compose services that were written for the images of Kafka and Redpanda, run with ours."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import uuid

@@ -1,7 +1,5 @@
 """Three nodes in containers, with only one published port. Docker picks its number, and no node knows it."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 from confluent_kafka import Consumer, Producer, TopicPartition

@@ -1,7 +1,5 @@
 """The image by itself: one broker, as people start it."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The manifests in deploy/kubernetes: they match Kubernetes' schemas, and their pods work when Docker runs them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -27,7 +25,7 @@ FOLDER = Path(__file__).parents[2] / "deploy" / "kubernetes"
 NAMESPACE = "shop"
 SECRETS = {("walrusmq", "cluster-secret"): "as in docs/guides/kubernetes.md"}
 
-Manifests = dict[tuple[str, str], Any]
+type Manifests = dict[tuple[str, str], Any]
 """By kind and name."""
 
 

@@ -1,7 +1,5 @@
 """A node of a three-node cluster is killed for good, under load."""
 
-from __future__ import annotations
-
 from confluent_kafka.admin import AdminClient
 from support.clients.confluent import committed
 

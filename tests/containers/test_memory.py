@@ -1,7 +1,5 @@
 """A node stays under the memory ceilings that docs/reference/deployment.md states."""
 
-from __future__ import annotations
-
 import time
 from statistics import fmean
 

@@ -1,7 +1,5 @@
 """Testcontainers' Kafka modules for other languages start our image."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import uuid

@@ -1,7 +1,5 @@
 """Our image under real rootless Podman. Root sets up a machine of namespaces, and Podman runs there as ``nobody``."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

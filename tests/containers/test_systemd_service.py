@@ -4,8 +4,6 @@ They differ from the pages in two ways. pip takes its packages from a folder. An
 its disk is mounted with ``bind``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """New containers take over the volumes of old ones."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 from docker.models.containers import Container

@@ -1,7 +1,5 @@
 """The API reference lists every public class, and describes each of its arguments."""
 
-from __future__ import annotations
-
 import inspect
 import pkgutil
 import re

@@ -1,7 +1,5 @@
 """The snippets on the pages about the clients run in order, and print what the pages say."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import inspect

@@ -1,7 +1,5 @@
 """The commands on the page about the command line print what it says."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

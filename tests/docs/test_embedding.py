@@ -1,7 +1,5 @@
 """The program on the embedding page runs unchanged."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Each example runs unchanged."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The docs match the code."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each promise names a test that exists, and that CI runs."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

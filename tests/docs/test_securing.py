@@ -1,7 +1,5 @@
 """The recipe in ``docs/guides/logins.md`` secures a running cluster. Only the ports and the folder differ."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import urllib.request

@@ -1,7 +1,5 @@
 """The shell commands in the docs work. Only ports, paths and the length of long runs differ from the pages."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Every snippet on the testing page runs unchanged."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Only addresses, folders and the scrape interval differ from the page, and system
 ``tests/containers/test_systemd_service.py`` runs the page's steps for systemd.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Each finding about a cluster appears in ``doctor`` and on the page, and a healthy cluster has none."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

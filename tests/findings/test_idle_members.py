@@ -1,7 +1,5 @@
 """A group that is behind is advised to add consumers only if one more would get work."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """``doctor`` and the page warn of each cluster secret that can be looked up in this repository."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Where a lag is heading: the rules, and their evidence from a real node."""
 
-from __future__ import annotations
-
 import random
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

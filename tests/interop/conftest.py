@@ -1,7 +1,5 @@
 """Fixtures for one broker process per module, and for topics on it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

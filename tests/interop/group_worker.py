@@ -6,8 +6,6 @@ The options are consumer (KIP-848), cooperative, static, manual (commits), trans
 record "bad"). It survives only the errors that any rebalance can cause. `exactly_once/src/Worker.java` is its twin.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The admin clients of confluent-kafka and kafka-python: partitions, records, sizes, producers, missing features."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 A remote client is simulated in a separate network namespace, whose loopback device has an extra address.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

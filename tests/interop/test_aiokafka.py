@@ -1,7 +1,5 @@
 """aiokafka: each codec and acks, across rollovers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

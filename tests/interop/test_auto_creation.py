@@ -1,7 +1,5 @@
 """Producing to an unknown topic creates it. Looking it up doesn't."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

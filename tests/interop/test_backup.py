@@ -1,7 +1,5 @@
 """Copying a data folder while its node is running, as docs/guides/backup.md describes."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import threading

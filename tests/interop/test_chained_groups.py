@@ -1,7 +1,5 @@
 """A pipeline of three groups whose members come and go. Each group assigns its partitions differently."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

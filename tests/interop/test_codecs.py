@@ -1,7 +1,5 @@
 """A broker passes compressed batches through, even if it can't decompress them."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Other projects' consumers read what compaction and rollovers leave of transactions."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

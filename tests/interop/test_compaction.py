@@ -1,7 +1,5 @@
 """Compacted topics as clients see them, under kills and under many updates."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -4,8 +4,6 @@ Each cell runs against one of four nodes: a single node, or one of a three-node 
 is assigned to all four. Soak runs test every cell on every node. Other runs leave out a few cells of the Java clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest
@@ -36,7 +34,7 @@ CELLS = [
     for name in CLIENTS
     for feature in FEATURES
 ]
-Measuring = tuple[Cells, dict[str, str]]
+type Measuring = tuple[Cells, dict[str, str]]
 """The running cells, and the reasons why some clients can't run."""
 
 

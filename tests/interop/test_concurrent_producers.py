@@ -1,7 +1,5 @@
 """Every acknowledged record is readable, with many producers and constant rollovers."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """Reading and changing configs with admin clients, and how configs affect producers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest
@@ -25,7 +23,7 @@ from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 #: By name: the value, where it comes from, and whether that is the default.
-Configs = dict[str, tuple[str, ConfigSource, bool]]
+type Configs = dict[str, tuple[str, ConfigSource, bool]]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """confluent-kafka (librdkafka): every codec, every acks, across rollovers."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

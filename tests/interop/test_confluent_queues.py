@@ -1,7 +1,5 @@
 """confluent-kafka's ShareConsumer works off a queue."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """A distributed Kafka Connect worker: it keeps configs, offsets and states in compacted topics, and forms a group."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The address that a node in a container advertises to its host and to others. Namespaces imitate the runtimes."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """SIGKILL at random moments: every acknowledged record survives once, in order, at its offset."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import time

@@ -3,8 +3,6 @@
 ``test_rotation.py`` does the same for the forwarding of a former leader.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections import defaultdict
 from collections.abc import Iterator

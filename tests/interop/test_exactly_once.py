@@ -1,7 +1,5 @@
 """Java, franz-go and Kafka Streams turn one topic into another exactly once, while nodes freeze or are killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The first consumer group on a new node needs no configuration and starts without delay."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource

@@ -1,7 +1,5 @@
 """A full disk refuses writes, stays readable, and accepts writes again as soon as there is space."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Group membership: static members, independent groups, and non-consumer protocols."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A broker restarts while a group is running. The members resume, and their committed offsets are exact."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

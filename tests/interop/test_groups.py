@@ -1,7 +1,5 @@
 """Consumer groups of real clients: their first record, members that come and go, commits across restarts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Clients that stall, flood or never read use bounded memory and don't delay other clients."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

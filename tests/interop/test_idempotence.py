@@ -1,7 +1,5 @@
 """A broker process remembers its idempotent producers after it is killed or stopped."""
 
-from __future__ import annotations
-
 import pytest
 from support.clients.confluent import end_offset
 from support.clients.topics import make_topic

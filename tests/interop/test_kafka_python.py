@@ -1,7 +1,5 @@
 """kafka-python: each codec and acks, across rollovers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import Any

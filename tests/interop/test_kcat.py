@@ -1,7 +1,5 @@
 """kcat, the command that people try first."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

@@ -1,7 +1,5 @@
 """Lag as monitoring tools compute it: from the committed offsets and end offsets that admin calls return."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 

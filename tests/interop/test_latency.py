@@ -1,7 +1,5 @@
 """Small responses are sent immediately, without waiting for a TCP timer."""
 
-from __future__ import annotations
-
 import statistics
 import time
 

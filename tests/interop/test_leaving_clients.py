@@ -1,7 +1,5 @@
 """Clients disconnect in every way, at any moment, with requests in flight. The broker keeps serving, then idles."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Who reaches each form of ``listeners``, and what they are told. The comments say where Kafka 4.4 differs."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stock clients follow a reset of their running group, also while its coordinator is killed."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

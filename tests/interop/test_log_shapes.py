@@ -3,8 +3,6 @@
 It gets each record once, reaches the end, idles without spinning, and then gets a new record.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Each client library logs in with each mechanism, with and without TLS, and with a certificate."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 import uuid

@@ -1,7 +1,5 @@
 """Old clients, each in its own environment, can still produce, consume in groups, and list groups and topics."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

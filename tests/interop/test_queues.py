@@ -1,7 +1,5 @@
 """Java's KafkaShareConsumer and franz-go work off a queue: on one node, on three, and through the gateway."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Consumers read in their own rack, and get each committed record once, while leaders move and their replica dies."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """All nodes and disks are deleted. After `serve --restore`, confluent-kafka's groups go on where they were."""
 
-from __future__ import annotations
-
 import shutil
 import time
 

@@ -1,7 +1,5 @@
 """The usual rules are enough for confluent-kafka, and patterns find only what a user may see."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Measures the column *rotation* of the client table in tests/interop/README.md. Only a soak run judges pauses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -13,7 +11,7 @@ from interop.compat.table import PAGE, documented
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]
 
 CLIENTS_AT_ONCE = 7
-Measured = tuple[dict[str, Outcome], dict[str, str]]
+type Measured = tuple[dict[str, Outcome], dict[str, str]]
 
 
 @pytest.fixture(scope="module")

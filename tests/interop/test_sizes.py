@@ -1,7 +1,5 @@
 """The disk usage that a broker reports, and how much data retention keeps."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

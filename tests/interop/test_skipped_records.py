@@ -1,7 +1,5 @@
 """One bad record stops stock consumers, and the commands in ``troubleshooting.md`` get them past it."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Even CPU time varies with the machine, its load and the build of Python. So the 
 divided by that of `REFERENCE`. ``pytest -s`` prints the measurements, and ``benchmarks`` measures real seconds.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

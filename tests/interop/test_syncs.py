@@ -1,7 +1,5 @@
 """The broker really syncs, as seen by the kernel. Concurrent requests may share a sync, but none is skipped."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """A topic is repeatedly deleted and recreated, with kills in between. Its old records must never reappear."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

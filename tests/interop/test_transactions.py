@@ -1,7 +1,5 @@
 """Transactions with confluent-kafka, aiokafka and kafka-python, while segments roll over."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from threading import Thread

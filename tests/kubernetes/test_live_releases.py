@@ -1,7 +1,5 @@
 """The chart and the plain manifests on a real Kubernetes, under traffic. ``.ci/with-kubernetes`` provides one."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The alerts in ``deploy/prometheus/``."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The catalogue follows Prometheus' naming rules."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Counting metrics and reading them back."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A real Prometheus scrapes a busy cluster and an empty one, and answers our dashboards and popular Kafka ones."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

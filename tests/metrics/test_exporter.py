@@ -1,7 +1,5 @@
 """The exported page, read with Prometheus' own parsers."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterable

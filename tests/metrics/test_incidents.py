@@ -3,8 +3,6 @@
 ``pytest -m soak -n 0 -s tests/metrics/test_incidents.py`` prints how long each took.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The lag of the loop, and how long a peak is remembered."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

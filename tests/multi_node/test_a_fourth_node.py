@@ -1,7 +1,5 @@
 """A new node leads its share of new segments, and every client can read the whole topic through any node."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

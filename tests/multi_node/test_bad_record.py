@@ -1,7 +1,5 @@
 """A bad morning on three nodes: one record makes a stock consumer fail again and again."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A write hangs on the event loop's own thread. The node is frozen then, but it says why, and lets its clients go."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

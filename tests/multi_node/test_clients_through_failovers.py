@@ -1,7 +1,5 @@
 """Stock clients produce, consume and commit through the crash of a node, directly and through a gateway."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Nodes are killed while clients run. Each acknowledged entry must be stored once, in order, at its offset."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """Who may refuse a command that another node forwards."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import patch
 

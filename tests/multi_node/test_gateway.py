@@ -1,7 +1,5 @@
 """Stock clients that can only reach one gateway, while the nodes behind it rotate, die and freeze."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Kafka's own command line tools can manage a cluster through any of its nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

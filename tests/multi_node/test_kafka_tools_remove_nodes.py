@@ -1,7 +1,5 @@
 """Kafka's own command line tools remove nodes from a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Nodes are killed while topics are created and altered. Every node must end up with all acknowledged changes."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time
@@ -42,7 +40,7 @@ class Changes(threading.Thread):
                     self._change(self._random.choice(sorted(self.made)), str(100_000 + number))
                 else:
                     self._make(f"topic-{number}")
-            except (KafkaException, TimeoutError):
+            except KafkaException, TimeoutError:
                 self.refused += 1
 
     def _make(self, name: str) -> None:

@@ -1,7 +1,5 @@
 """A node moves its data away before it leaves the cluster, and clients can still read everything."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """All three disks are lost in turn, under load. Nobody does more than start the node again, and wait for /readyz."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from urllib.error import HTTPError

@@ -1,7 +1,5 @@
 """Thousands of metadata commands from many callers survive repeated restarts, and all nodes agree on the result."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Iterator
@@ -38,7 +36,7 @@ MOST_AT_ONCE = 8
 TOPICS_PER_CALLER = 40
 """Above this number, a caller deletes more topics than it creates."""
 
-State = dict[str, str]
+type State = dict[str, str]
 """The setting of each topic."""
 
 

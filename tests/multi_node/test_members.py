@@ -1,7 +1,5 @@
 """Real nodes form a cluster, lose their controller and restart. Every node must report the same cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from pathlib import Path

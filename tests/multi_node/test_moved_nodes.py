@@ -1,7 +1,5 @@
 """Nodes restart at new addresses without warning, as containers and laptops do."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``walrusmq nodes`` and ``walrusmq node remove`` against real nodes: what they show, and when a node may leave."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """Graceful shutdowns: the other nodes know immediately, a new controller takes over, and commands barely wait."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from pathlib import Path
 

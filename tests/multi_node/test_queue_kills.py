@@ -1,7 +1,5 @@
 """Twenty worker processes share one partition on three nodes, while workers and nodes are killed at random."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """A cluster grows under load: partitions spread over the new nodes, and clients notice nothing."""
 
-from __future__ import annotations
-
 import threading
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A cluster loses its majority for good. A surviving node is recovered and keeps its data."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The commands that change and show a topic's replicas, and those that move its leaders, on three nodes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each segment of a topic opens on the next node, and clients see one log."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A change that one node has acknowledged is immediately visible on all others, so clients needn't retry."""
 
-from __future__ import annotations
-
 import os
 import signal
 import statistics
@@ -39,7 +37,7 @@ HANGING_S = 0.5
 
 pytestmark = pytest.mark.slow
 
-Clients = dict[int, RawClient]
+type Clients = dict[int, RawClient]
 
 
 @pytest.fixture(scope="module")

@@ -3,8 +3,6 @@
 A change is a mutant, or *probes*, which record that a statement has been reached.
 """
 
-import __future__
-
 import ast
 import builtins
 import inspect
@@ -38,7 +36,7 @@ def compiled(function, source):
 
     module = ast.parse(f"class {old.co_qualname.partition('.')[0]}: pass")
     module.body[0].body = [definition]
-    code = compile(module, old.co_filename, "exec", flags=__future__.annotations.compiler_flag)
+    code = compile(module, old.co_filename, "exec")
     return _last_code_in(_last_code_in(code)).replace(co_qualname=old.co_qualname)
 
 

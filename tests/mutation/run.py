@@ -9,8 +9,6 @@ function's code, and runs the nearest of those tests until one fails. The surviv
 tests. Processes that a test starts get the probes and the mutants too.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Each install method gives a working command in a fresh environment, even if user modules share our names."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The source tree keeps its shape: layers, no import circles, and a guide in each package."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shutil

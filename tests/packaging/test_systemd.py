@@ -1,7 +1,5 @@
 """The unit in deploy/systemd."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

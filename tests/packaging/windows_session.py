@@ -1,7 +1,5 @@
 """A session with the command line on Windows. `.ci/windows` runs it. tests/cli/ covers the same on POSIX."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -4,7 +4,7 @@ import json
 import struct
 from collections.abc import Generator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from construct import FormatField
@@ -57,7 +57,6 @@ from walrusmq.protocol.primitives import (
 from walrusmq.protocol.schema import field, message, schema_of
 from walrusmq.protocol.schema import struct as declared_struct
 
-T = TypeVar("T")
 WIRE = Path(__file__).parents[1] / "data" / "wire"
 MESSAGE_FILES = sorted(path for path in WIRE.glob("*.jsonl.gz") if path.name[0].isdigit() or path.name[0].isupper())
 
@@ -185,7 +184,7 @@ def assert_same_answer(tried: Codec[Any], data: bytes) -> None:
         assert actual == expected or comparable(actual) == comparable(expected)
 
 
-def result(steps: Generator[None, None, T]) -> T:
+def result[T](steps: Generator[None, None, T]) -> T:
     """Exhaust a generator and return its result."""
     while True:
         try:

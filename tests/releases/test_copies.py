@@ -1,7 +1,5 @@
 """``walrusmq copy`` between this version and 0.12.0, which doesn't know placed batches."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A cluster that is at a release's feature level can return to that release."""
 
-from __future__ import annotations
-
 import subprocess
 from itertools import count
 from pathlib import Path

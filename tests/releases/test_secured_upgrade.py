@@ -3,8 +3,6 @@
 It is set up from that release's own page "Three machines for production". Only the host names and folders differ.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """Which sealed segment holds an offset, a time or an epoch."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

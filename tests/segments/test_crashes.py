@@ -3,8 +3,6 @@
 A failure prints its seed; `_History(folder, seed)` replays it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random
@@ -169,7 +167,7 @@ class _History:
         producer = Producer(number, 0, model.sequences[number])
         try:
             appended = append(partition, *values, producer=producer)
-        except (KafkaStorageError, NotLeaderOrFollower):
+        except KafkaStorageError, NotLeaderOrFollower:
             return
         attempt = _Attempt(appended.base_offset, values, producer)
         assert attempt.base_offset == model.end_offset, "offsets are dense"

@@ -1,7 +1,5 @@
 """Full and failing disks. Only stored data is acknowledged, reads keep working, and writes resume."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

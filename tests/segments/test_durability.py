@@ -1,7 +1,5 @@
 """When an append counts as durable, in each fsync mode."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """After a failed sync and a kill, the next process must not mistake the page cache for durable data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

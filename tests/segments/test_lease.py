@@ -1,7 +1,5 @@
 """A node without a lease appends nothing, and doesn't claim to know where a log ends."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

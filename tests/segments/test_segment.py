@@ -1,7 +1,5 @@
 """What a chain's facts say about the previous leader."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A store with many partitions: startup, shutdown, restarts, resource use and cleanup."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

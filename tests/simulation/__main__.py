@@ -1,7 +1,5 @@
 """The simulator's command line: run one seed with its trace, or many with statistics."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os

@@ -4,8 +4,6 @@ They are the properties in the Raft paper (figure 3), plus linearizability. Some
 checked directly, because a broken rule only causes visible harm in one of many thousand schedules.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass

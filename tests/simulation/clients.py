@@ -3,8 +3,6 @@
 They can reach every node, even one that is cut off from the others. A deposed leader must not answer them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, Protocol
@@ -60,7 +58,7 @@ class Group(Protocol):
         """Report that a node was definitely removed, so it may be shut down."""
 
 
-Question = Callable[[RaftMember, Answer], None]
+type Question = Callable[[RaftMember, Answer], None]
 
 
 def ask(group: Group, random: Random, node_id: int, question: Question, answer: Answer) -> None:

@@ -1,7 +1,5 @@
 """A node's clock. It starts at a random value, runs slightly fast or slow, and resets when the machine restarts."""
 
-from __future__ import annotations
-
 from random import Random
 
 from simulation.events import US_PER_S, EventQueue

@@ -1,7 +1,5 @@
 """Nodes with one deliberate bug each, of kinds that real implementations have had. The simulator must catch all."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

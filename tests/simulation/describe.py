@@ -1,7 +1,5 @@
 """Messages of the Raft core in a few words, for traces."""
 
-from __future__ import annotations
-
 from walrusmq.consensus.raft.types import (
     AppendRequest,
     AppendResponse,

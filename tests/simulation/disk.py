@@ -5,8 +5,6 @@ files. A crash or a failed sync during a round leaves a prefix of the steps comp
 nothing or a prefix of its entries, depending on the pages that reached the disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
@@ -62,7 +60,7 @@ class PurgeStep(NamedTuple):
     up_to_index: int
 
 
-Step = HardStateStep | SnapshotStep | EntriesStep | RestartLogStep | PurgeStep
+type Step = HardStateStep | SnapshotStep | EntriesStep | RestartLogStep | PurgeStep
 
 
 class Stored(NamedTuple):

@@ -1,7 +1,5 @@
 """Virtual time: an ordered queue of events. Nothing else advances the time, and nothing waits in real time."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 
@@ -11,7 +9,7 @@ US_PER_S = 1_000_000
 MAX_EVENTS = 5_000_000
 """A run has tens of thousands of events. One that reaches this limit is stuck in a loop."""
 
-Action = Callable[[], None]
+type Action = Callable[[], None]
 
 
 class EventQueue:

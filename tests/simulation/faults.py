@@ -1,7 +1,5 @@
 """Injects faults, one after another, until the calm phase. The seed decides which and when."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """The simulated nodes' state machine: a value for each key, and the ordered list of applied commands."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

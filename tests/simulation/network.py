@@ -1,7 +1,5 @@
 """A network that loses, duplicates, delays and reorders packets. Each direction of a link can be cut separately."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

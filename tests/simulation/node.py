@@ -4,8 +4,6 @@ Each core is driven by a part. Each part has its own channel, so different kinds
 Every event on a node goes through `run`, and each part settles afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """The parameters that a seed determines: the group's size, and the length and severity of the turmoil."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

@@ -5,8 +5,6 @@ then is the core notified and the other messages sent. Committed entries are app
 response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -60,7 +58,7 @@ class Refused:
     leader: int = NOBODY
 
 
-Answer = Callable[[Any], None]
+type Answer = Callable[[Any], None]
 
 
 class Observer(Protocol):

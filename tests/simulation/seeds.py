@@ -1,7 +1,5 @@
 """Runs one seed or many, and says how to replay one."""
 
-from __future__ import annotations
-
 import signal
 import traceback
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The session invariant: a node that believes it is live hasn't been declared dead."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from simulation.image import decode_command

@@ -3,8 +3,6 @@
 Session messages share the network with Raft messages, on their own channel.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple, Protocol
 

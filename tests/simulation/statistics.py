@@ -1,7 +1,5 @@
 """Counts of what happened in a world, which can be summed over many worlds."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field, fields
 

@@ -1,7 +1,5 @@
 """What a node holds, and what it does while idle, depends on what it stores now, not on how long it has run."""
 
-from __future__ import annotations
-
 import pytest
 from simulation.brokers.ageing import Usage, live
 from simulation.test_brokers import process  # noqa: F401
@@ -19,7 +17,7 @@ def test_nothing_grows_once_the_stored_data_has_stopped_growing(process, weeks, 
     usage = process.submit(live, weeks, restarts=restarts).result()[FILLING_WEEKS:]
     # Merges make the counts rise and fall. So compare the last third's lowest with the first third's highest.
     third = len(usage) // 3
-    early, late = map(max, *usage[:third]), map(min, *usage[-third:])
+    early, late = map(max, *usage[:third], strict=False), map(min, *usage[-third:], strict=False)
     counts = zip(Usage._fields, early, late, strict=True)
     grown = {name: (before, after) for name, before, after in counts if after > ALLOWED_GROWTH * before}
     assert not grown, "\n".join(map(str, usage))

@@ -1,7 +1,5 @@
 """Whole nodes keep their promises through turmoil and calm, and each planted mistake is caught by its check."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from concurrent.futures import Executor, ProcessPoolExecutor

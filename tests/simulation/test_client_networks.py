@@ -1,7 +1,5 @@
 """Our clients behind a NAT, on a slow link, and at a node that is cut off. The timeouts are the defaults."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterator

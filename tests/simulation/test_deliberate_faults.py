@@ -1,7 +1,5 @@
 """The simulator catches each deliberate fault within a few seeds, with a check that names what is wrong."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple

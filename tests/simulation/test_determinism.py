@@ -1,7 +1,5 @@
 """A seed gives the same trace every time and in every process, and a failure names the command that replays it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

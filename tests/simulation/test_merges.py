@@ -1,7 +1,5 @@
 """Merged segments survive outages, backups and restores, unless a mistake is planted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

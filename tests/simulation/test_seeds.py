@@ -1,7 +1,5 @@
 """Whole clusters run through turmoil and calm. Every invariant must hold at every step, for each seed."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

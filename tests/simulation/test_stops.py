@@ -1,7 +1,5 @@
 """However a cluster is stopped, a restore has everything or names what it lacks, unless a mistake is planted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Clusters that share a bucket lose no record to clones, harmed objects and restores, unless a mistake is planted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Timeouts and quotas of the broker and of our clients, measured in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """A line for each event. Lines are hashed for comparison, and only kept if someone will read them."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 

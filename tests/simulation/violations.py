@@ -1,7 +1,5 @@
 """The exception that a world raises when an invariant is broken."""
 
-from __future__ import annotations
-
 
 class Violation(Exception):
     """``check`` names what was broken; the text says how."""

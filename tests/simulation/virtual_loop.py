@@ -1,7 +1,5 @@
 """An asyncio event loop in virtual time, so that the broker's coroutines run unchanged on a simulated node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ must elect a leader, accept commands, bring all members to the same state, and k
 others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from random import Random

@@ -4,8 +4,6 @@ A node logs such an exception and carries on, so the test itself may never notic
 has the mark ``traceback``. Exceptions in threads fail a test through ``filterwarnings`` in pyproject.toml.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -5,8 +5,6 @@ test is stuck in C code, or if a ``finally``, a fixture or Python's exit then wa
 faulthandler's timer needs neither the main thread nor the GIL.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import threading

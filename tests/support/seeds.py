@@ -1,7 +1,5 @@
 """Parameters for tests, such as random seeds: a few for every run, and many more for ``-m repetition``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

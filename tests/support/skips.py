@@ -4,8 +4,6 @@
 adds its tests to the file ``$TEST_LEDGER``, and ``python skips.py LEDGER [--strict]`` lists those that none has run.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Describes the operating system that the tests run on, so that tests can skip unsupported features."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """Waits for a condition, and the time limit of every wait."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

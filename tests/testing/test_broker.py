@@ -1,7 +1,5 @@
 """A broker for tests serves every client from its own process, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib

@@ -1,7 +1,5 @@
 """Three brokers form a cluster, and clients keep working when one of them restarts."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Consumer
 from support.clients.confluent import produce_values

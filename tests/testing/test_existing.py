@@ -1,7 +1,5 @@
 """After each test, an existing broker is as it was before."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

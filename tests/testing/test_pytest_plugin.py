@@ -1,7 +1,5 @@
 """The fixture is available on request, and costs nothing until then."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

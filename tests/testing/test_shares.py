@@ -1,7 +1,5 @@
 """The kit's calls for share groups, and what a share consumer does about the faults that the kit causes."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

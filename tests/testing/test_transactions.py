@@ -1,7 +1,5 @@
 """What the kit shows of transactions and of groups with the new protocol, and how it disrupts them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

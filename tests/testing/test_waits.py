@@ -1,7 +1,5 @@
 """Waits and pauses, and how the kit's errors look in a report."""
 
-from __future__ import annotations
-
 import asyncio
 from time import perf_counter
 from unittest.mock import Mock

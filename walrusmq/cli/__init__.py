@@ -1,7 +1,5 @@
 """The command ``walrusmq``. It imports the module of a command only when the command runs."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os
@@ -177,7 +175,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except click.ClickException as error:
         report(error)
         return error.exit_code
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         return INTERRUPTED
     except OSError as error:
         return _report_system_error(error)

@@ -1,7 +1,5 @@
 """``walrusmq bench``: measure a broker's throughput and latency."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

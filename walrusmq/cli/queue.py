@@ -1,7 +1,5 @@
 """``walrusmq register``, ``put`` and ``get``: a topic as a queue, whose readers share one cursor."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """``walrusmq run``: start a temporary broker or cluster, run a command, and stop the broker when the command ends."""
 
-from __future__ import annotations
-
 import gc
 import os
 import re

@@ -1,7 +1,5 @@
 """Lists groups or transactions for a command that only shows them. Such a command stays useful during an outage."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.cli.parsing.commands import tell

@@ -1,7 +1,5 @@
 """``walrusmq transactions``: open transactions, and the readers that they hold back."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ Each client has a package: ``producer``, ``consumer``, ``share``, ``admin`` and 
 through ``network``. The modules beside those packages are shared by several clients.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The requests about ACLs and quotas. `Admin` documents them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 

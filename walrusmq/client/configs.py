@@ -1,7 +1,5 @@
 """Requests that read and change the configs of topics and groups."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -11,8 +11,6 @@ byte forms a *column*, which holds the same part of each record. The fastest of 
 A record's *number* is its offset delta. Its *rest* is what remains without its key and value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -46,7 +44,7 @@ _HIGHEST_BITS = bytes(byte >> 7 for byte in range(256))
 _SHORT_LENGTHS = FIRST_BYTES[:ONE_BYTE_NUMBERS]
 _TWO_BYTE_LENGTHS = dict(zip(SHORT_VARINTS[ONE_BYTE_NUMBERS:], range(ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS), strict=True))
 
-Run = tuple[int, int, tuple[Iterable[Any], ...]]
+type Run = tuple[int, int, tuple[Iterable[Any], ...]]
 """How many records a run has, where they end, and their timestamps, keys, values and headers."""
 
 _new_tuple: Any = tuple.__new__

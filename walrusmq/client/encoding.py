@@ -5,8 +5,6 @@ values and their *numbers* (offset deltas), and form a *run*. Large batches are 
 records at a time, which is much faster in Python than one record at a time.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Headers
@@ -16,13 +14,13 @@ from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.protocol.records.varints import varint
 
-Unsent = list[Any]
+type Unsent = list[Any]
 """Records before they have offsets, in one flat list: timestamp in ms, key, value, packed headers, timestamp, ...
 
 A run has a list of values in place of the value. The list is flat so that the garbage collector needn't track a tuple
 for each record.
 """
-Fields = tuple[int, bytes | None, bytes | None, bytes]
+type Fields = tuple[int, bytes | None, bytes | None, bytes]
 """One record's timestamp in ms, key, value and packed headers."""
 FIELDS = 4
 NO_HEADERS = b"\0"
@@ -194,7 +192,7 @@ def _with_lengths(column: list[Any]) -> tuple[list[bytes], list[bytes]]:
     """The encoded lengths of these byte strings, and the strings. A null has the length -1, and no bytes."""
     try:
         return [SHORT_VARINTS[len(field)] for field in column], column
-    except (TypeError, IndexError):  # a string is null, or too long for the table
+    except TypeError, IndexError:  # a string is null, or too long for the table
         return [_NULL if field is None else _VARINTS[len(field)] for field in column], [
             field or b"" for field in column
         ]

@@ -9,8 +9,6 @@ A failed record holds up the commits until the program has checked its delivery,
 isn't enough: awaiting a failed delivery raises its error, which may end the program.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque
@@ -20,12 +18,11 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import update_wrapper
 from types import MethodType
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 if TYPE_CHECKING:
     from walrusmq.client.producer.batch import Batch, Delivery
 
-Method = TypeVar("Method", bound=Callable[..., Any])
 
 MAX_FAILURES = 10_000
 """How many failures can wait for their checks. After more, the commits never resume."""
@@ -160,7 +157,7 @@ class Queued:
             self.ended.set_result(None)
 
 
-Pending = Span | Queued
+type Pending = Span | Queued
 
 
 class Enqueued:
@@ -269,7 +266,7 @@ class _Read:
         return MethodType(self._method, consumer)
 
 
-def notes_reader(method: Method) -> Method:
+def notes_reader[Method: Callable[..., Any]](method: Method) -> Method:
     """Make a consumer's method call ``_note_reader`` as soon as it is looked up.
 
     The method may run in another task or thread, as with ``to_thread``, or with ``wait_for`` on Python 3.11. From there

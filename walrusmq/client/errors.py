@@ -1,17 +1,13 @@
 """The clients' exceptions. Every message says what happened and what to do next."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq._pickling import PicklableError
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
-
-T = TypeVar("T")
 
 
 class ClientError(PicklableError):
@@ -239,7 +235,7 @@ def check(code: int, what: str, message: str | None = None) -> None:
         raise BrokerError(code, what, message)
 
 
-def the_one(results: Sequence[T], what: str) -> T:
+def the_one[T](results: Sequence[T], what: str) -> T:
     """The result of a request about one thing. Raises a BrokerError if the broker sent none, or several."""
     if len(results) != 1:
         raise BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, what, f"the broker sent {len(results)} results, not one")

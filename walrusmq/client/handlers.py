@@ -1,7 +1,5 @@
 """Checks the handlers of ``process``, and judges their errors, for a `Consumer` and a `ShareConsumer`."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

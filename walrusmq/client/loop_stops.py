@@ -1,11 +1,9 @@
 """How ``stop_processing`` ends the program's own loops, over a `Consumer` and a `ShareConsumer` alike."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 
-IsStopped = Callable[[], bool]
+type IsStopped = Callable[[], bool]
 
 log = logging.getLogger("walrusmq.client")
 

@@ -1,7 +1,5 @@
 """A client's view of the cluster: nodes, topics and partition leaders. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol

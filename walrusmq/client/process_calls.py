@@ -4,8 +4,6 @@ After a stop, the handlers may finish until the stop timeout. An error or a canc
 they run in threads. Those can't be cancelled, so they are waited for, and their work counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -13,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from walrusmq.client.errors import Unreadable
 from walrusmq.client.handlers import NEXT_WARNING_S, described, wait_at_most
@@ -40,8 +38,6 @@ IN_HANDLER: ContextVar[object] = ContextVar("in a handler", default=None)
 
 log = logging.getLogger("walrusmq.client")
 
-S = TypeVar("S")
-
 
 class Fetching(Protocol):
     """A consumer's fetcher, as a `ProcessCall` sees it."""
@@ -63,7 +59,7 @@ class Workplace:
         """Run a streak, which awaits nothing but its handlers."""
         return streak
 
-    def guard(self, step: Callable[[S], bool]) -> Callable[[S], bool]:
+    def guard[S](self, step: Callable[[S], bool]) -> Callable[[S], bool]:
         """Let a streak use the consumer's state in this step. The step must not use the event loop."""
         return step
 

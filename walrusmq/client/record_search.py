@@ -4,8 +4,6 @@ Decoding records costs far more than looking through their bytes. So a search fi
 *may* hold a match. That answer may be a wrong yes, but never a wrong no.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -37,7 +35,7 @@ JAVA_NUMBER_BYTES = (4, 8)
 CONTROLS = bytes(set(range(32)) - set(b"\t\n\r\x1b"))
 """Data with any of these control characters counts as binary, even if it is valid UTF-8, as a small integer is."""
 
-Decode = Callable[[Record, str], bytes | None]
+type Decode = Callable[[Record, str], bytes | None]
 """Returns a record's ``"key"`` or ``"value"`` as JSON, if that names a schema."""
 
 _SCHEMA_HEADER_END = b"_schema_id"
@@ -211,7 +209,7 @@ def may_name_schema(body: bytes, parts: Sequence[str] = ("key", "value"), pause:
         while at is not None and at < len(body):
             pause()
             at = _pass_plain_records(body, at, parts)
-    except (IndexError, InvalidRecord):
+    except IndexError, InvalidRecord:
         return True  # decoding the batch says what is wrong with it
     return at != len(body)
 

@@ -1,31 +1,17 @@
 """Records as users see them."""
 
-from __future__ import annotations
-
 import datetime
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple
+from typing import Any, NamedTuple
 
 from walrusmq.protocol.records.batch import Headers
 
-if TYPE_CHECKING:  # Type checkers support defaults for a TypeVar, but Python does so only from 3.13 on.
-    from typing_extensions import TypeVar
-
-    K = TypeVar("K", default=bytes)
-    V = TypeVar("V", default=bytes)
-    SentK = TypeVar("SentK", default=bytes | str)
-    SentV = TypeVar("SentV", default=bytes | str)
-else:
-    from typing import TypeVar
-
-    K, V, SentK, SentV = map(TypeVar, ("K", "V", "SentK", "SentV"))
-
-HeadersLike = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
+type HeadersLike = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 """The headers that a producer accepts. Pairs may repeat a name, and keep their order."""
 
 
-class Record(NamedTuple, Generic[K, V]):
+class Record[K = bytes, V = bytes](NamedTuple):
     """A record as a consumer gets it.
 
     Key and value are bytes, or what the consumer's deserializers return: ``Record[str, Order]``.

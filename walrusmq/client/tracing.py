@@ -1,7 +1,5 @@
 """The clients' tracing interface. `walrusmq.opentelemetry` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ replaces only the three aiokafka clients underneath. Each *driver* wraps one of 
 that FastStream calls.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Wraps our consumer in the methods of aiokafka's, for FastStream and for its handlers' ``message.consumer``."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import logging
@@ -9,7 +7,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import aiokafka.errors
 from aiokafka import TopicPartition
@@ -41,7 +39,6 @@ UNKNOWN = -1
 DEFAULT_MAX_POLL_INTERVAL_MS = 300_000
 """FastStream always passes a limit. Its default isn't enforced, since a slower handler would be repeated forever."""
 
-T = TypeVar("T")
 
 HANDLING: ContextVar[Any] = ContextVar("handling", default=None)
 """The message whose handler is calling. Of a batch, the last one."""
@@ -304,7 +301,7 @@ class ConsumerDriver:
             raise aiokafka.errors.IllegalStateError(f"Partition {partition} is not assigned") from None
 
 
-def _by_aiokafka_partition(values: Mapping[Place, T]) -> dict[TopicPartition, T]:
+def _by_aiokafka_partition[T](values: Mapping[Place, T]) -> dict[TopicPartition, T]:
     return {TopicPartition(*where): value for where, value in values.items()}
 
 

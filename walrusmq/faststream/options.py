@@ -1,7 +1,5 @@
 """Passes FastStream's options on to our clients, or refuses them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Wraps our producer in the methods of aiokafka's that FastStream calls."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator
 from typing import Any

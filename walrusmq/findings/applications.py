@@ -1,7 +1,5 @@
 """Findings about producers, groups and transactions. They warn only of what the requests prove."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """Tells when a partition's records arrived, from where its leaders saw it end. Timestamps play no part."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """Findings about the cluster as a whole: its voters, nodes, links, replicas, racks and versions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from walrusmq.findings.finding import Finding, ok, problem, warning
@@ -25,7 +23,7 @@ LONG_DEAD_MS = 300_000
 """A node that has been dead this long is probably not just restarting. This is the default of ``repair.delay.ms``."""
 USUAL_REPLICAS = 3
 
-Rule = Callable[[DescribeClusterResponse], list[Finding]]
+type Rule = Callable[[DescribeClusterResponse], list[Finding]]
 
 
 def missing_reports(cluster: DescribeClusterResponse) -> list[Finding]:

@@ -1,7 +1,5 @@
 """Findings about nodes that can't keep up with their clients."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.findings.finding import Finding, warning

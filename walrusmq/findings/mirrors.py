@@ -1,7 +1,5 @@
 """Describes the mirrors of ``walrusmq copy``, and notices those that it no longer feeds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from walrusmq.findings.finding import Finding, Remark, Verdict, warning

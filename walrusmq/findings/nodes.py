@@ -1,7 +1,5 @@
 """Findings about single nodes: their own problems, disks, clocks and ports."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

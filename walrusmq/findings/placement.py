@@ -1,7 +1,5 @@
 """Findings about where things are: whether the cluster survives the loss of each rack, and what stays misplaced."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

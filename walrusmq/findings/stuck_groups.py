@@ -3,8 +3,6 @@
 Coordinators report the unmoved offsets. ``broker/diagnosis/backlogs.py`` finds out what has waited there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

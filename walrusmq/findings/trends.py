@@ -1,7 +1,5 @@
 """Says where a lag is heading, for the page, ``doctor`` and ``groups describe``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Formats the numbers, lists and commands in findings."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from walrusmq.runtime.text.shell_commands import command as command

@@ -3,8 +3,6 @@
 Our image's entry point is ``walrusmq``, so the command line gets those words, and passes them on to here.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

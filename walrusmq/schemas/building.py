@@ -1,7 +1,5 @@
 """Builds dataclasses and pydantic models from decoded values, as their annotations say."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from typing import Any, TypeVar

@@ -4,8 +4,6 @@ A `Conversion` takes a whole value. A decoder that knows what it is about to rea
 convert the parts as it reads them. pydantic converts its own models, so inside one we only prepare its input.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import abc
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -200,7 +198,7 @@ class _Member(Conversion):
             return self._by_text[value]
         try:
             return self._kind(value)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             raise _mismatch(self._kind, value) from None
 
 
@@ -227,7 +225,7 @@ class _Attempt(Conversion):
     def convert(self, value: Any, budget: Budget) -> Any:
         try:
             return self._conversion.convert(value, budget)
-        except (ClassMismatch, DoesNotFit):
+        except ClassMismatch, DoesNotFit:
             return _unnamed(value)
 
 

@@ -1,7 +1,5 @@
 """The errors that all formats raise, and the problems that their comparisons find."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """Finds a format's class by Confluent's name for it, and imports its libraries only then."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from importlib.util import find_spec
 

@@ -1,7 +1,5 @@
 """Confluent's wire format, in which a record names its schema by an id before its data, or by a GUID in a header."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 from uuid import UUID

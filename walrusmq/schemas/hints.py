@@ -1,10 +1,7 @@
 """Reads the annotations of dataclasses and pydantic models."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
-import sys
 from functools import lru_cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
@@ -22,10 +19,9 @@ class Declared(NamedTuple):
 
 
 def signature_of(kind: type) -> inspect.Signature:
-    if sys.version_info >= (3, 14):  # It would evaluate the annotations, which may name what isn't imported.
-        from annotationlib import Format
+    from annotationlib import Format
 
-        return inspect.signature(kind, annotation_format=Format.FORWARDREF)
+    return inspect.signature(kind, annotation_format=Format.FORWARDREF)
     return inspect.signature(kind)
 
 

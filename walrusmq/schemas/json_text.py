@@ -1,7 +1,5 @@
 """Reads JSON strictly, and prints it as Java's registries do. Avro and JSON Schema are both written in it."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

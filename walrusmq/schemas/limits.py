@@ -31,7 +31,7 @@ class Budget:
         self._left = self._steps = steps
 
     @classmethod
-    def for_input(cls, size_bytes: int, times: int = 1) -> "Budget":
+    def for_input(cls, size_bytes: int, times: int = 1) -> Budget:
         steps = BASE_STEPS + STEPS_PER_BYTE * size_bytes
         return cls(times * (steps if steps < MAX_STEPS else MAX_STEPS))
 

@@ -1,7 +1,5 @@
 """The error that a traversal of a value raises inside, and how it becomes a message that names the field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq._pickling import PicklableError

@@ -3,8 +3,6 @@
 pydantic is never imported: its models are recognized by their methods.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Set
 from datetime import date, time
@@ -139,7 +137,7 @@ def _with_names(parts: Any, original: Any) -> Any:
     if layout and getattr(kind, "__pydantic_root_model__", False):
         return _with_names(parts, original.root)
     if isinstance(parts, list | tuple) and isinstance(original, list | tuple) and len(parts) == len(original):
-        return parts if SCALARS.issuperset(map(type, parts)) else list(map(_with_names, parts, original))
+        return parts if SCALARS.issuperset(map(type, parts)) else list(map(_with_names, parts, original, strict=False))
     if not isinstance(parts, dict):
         return parts
 

@@ -1,7 +1,5 @@
 """The `Schema` interface that Avro, JSON Schema and Protobuf implement."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from enum import Flag, auto

@@ -3,8 +3,6 @@
 Arguments and results can be pickled, so that this work can run in a child process.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks the arguments that a test passes to the kit, and makes them picklable for the brokers' child process."""
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Iterable, Mapping

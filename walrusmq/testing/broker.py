@@ -1,7 +1,5 @@
 """A broker for tests. It runs in a child process, and any thread can call it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """A cluster of brokers. A test can kill, pause, wipe or cut off each of them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from functools import partial

@@ -1,7 +1,5 @@
 """WalrusMQ in a container, for tests that use testcontainers."""
 
-from __future__ import annotations
-
 import re
 import socket
 from typing import Any, Self

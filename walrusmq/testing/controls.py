@@ -1,7 +1,5 @@
 """What a test can do to a broker or a cluster. Each call is carried out by ``local_controls`` in the child process."""
 
-from __future__ import annotations
-
 import logging
 import os
 import warnings

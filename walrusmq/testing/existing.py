@@ -1,7 +1,5 @@
 """The object that the fixtures return with ``--walrus-bootstrap``, or for a broker that another process runs."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -28,7 +26,7 @@ if TYPE_CHECKING:
 
 __tracebackhide__ = True
 
-Deletion = Callable[[Admin, str], Awaitable[None]]
+type Deletion = Callable[[Admin, str], Awaitable[None]]
 
 ALREADY_GONE = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 

@@ -1,7 +1,5 @@
 """Paces the kit's waits, so that they leave the broker to the service that they wait for."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """What a project has chosen for all the test brokers of this process. pytest's options set it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 from weakref import WeakSet

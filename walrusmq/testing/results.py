@@ -1,7 +1,5 @@
 """Values that the kit returns to a test. They are unpickled in the test's process, so they import no broker code."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple

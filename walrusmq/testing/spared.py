@@ -1,7 +1,5 @@
 """Names in pytest's report what the fixtures have left on an existing broker, with the commands that delete it."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence, Set
 from typing import Any
 
@@ -9,7 +7,7 @@ from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.text.shell_commands import UnsafeWord, command_line
 from walrusmq.testing.strict.notes import MAX_SHOWN, quoted
 
-Entry = tuple[str, str]
+type Entry = tuple[str, str]
 """A kind, which is "topic" or "group", and a name."""
 
 ATTRIBUTE = "walrus_spared"

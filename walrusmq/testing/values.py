@@ -1,16 +1,14 @@
 """Encodes the values that a test gives to ``send`` and to the crash test."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 __tracebackhide__ = True
 
-Schema: TypeAlias = str | os.PathLike[str] | Mapping[str, Any] | type
-Serialize = Callable[[object], bytes]
+type Schema = str | os.PathLike[str] | Mapping[str, Any] | type
+type Serialize = Callable[[object], bytes]
 
 
 def encode_value(value: object, serialize: Serialize | None, *, demand: str) -> Any:

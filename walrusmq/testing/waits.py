@@ -1,13 +1,11 @@
 """The ``wait_for`` methods of a test broker. They run in the test's process, because they call the test's functions."""
 
-from __future__ import annotations
-
 import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from walrusmq.client.records import Record
 from walrusmq.runtime.timing import clocks
@@ -17,7 +15,6 @@ from walrusmq.testing.process.unpatched import InThread, running_library, sleep
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 HOLD_S = 6.0
 """How long ``assert_at_least_once`` holds output back. Clients commit every 5 seconds by default."""
@@ -107,7 +104,7 @@ class Waits(ABC):
             raise self._timed_out(f"{topic!r} had {len(records)} of {count} records after {timeout:g} s: [{values}]")
         return None
 
-    def wait_for(self, condition: Callable[[], T], *, timeout: float = 10) -> T:
+    def wait_for[T](self, condition: Callable[[], T], *, timeout: float = 10) -> T:
         """Call ``condition`` until it returns a true value, and return that. An exception counts as false.
 
         Raises AssertionError after ``timeout`` seconds, with the last result and a summary of the broker.
@@ -129,9 +126,9 @@ class Waits(ABC):
             sleep(polling.pause_s)
 
     @overload
-    async def wait_for_async(self, condition: Callable[[], Awaitable[T]], *, timeout: float = 10) -> T: ...
+    async def wait_for_async[T](self, condition: Callable[[], Awaitable[T]], *, timeout: float = 10) -> T: ...
     @overload
-    async def wait_for_async(self, condition: Callable[[], T], *, timeout: float = 10) -> T: ...
+    async def wait_for_async[T](self, condition: Callable[[], T], *, timeout: float = 10) -> T: ...
     async def wait_for_async(self, condition: Callable[[], Any], *, timeout: float = 10) -> Any:
         """Like ``wait_for``, but the event loop keeps running. ``condition`` may be a coroutine function."""
         timeout = self._allow_for_delays(timeout)
@@ -156,7 +153,7 @@ class Waits(ABC):
         return AssertionError(f"{cut(found, MAX_PART_CHARS)}; {cut(str(summary or error), MAX_PART_CHARS)}{_advice()}")
 
 
-def _tried(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
+def _tried[T](call: Callable[[], T]) -> tuple[T | None, Exception | None]:
     """Return a call's result or its error. Only Unreachable is raised, because waiting longer can't help then."""
     try:
         return call(), None
@@ -166,7 +163,7 @@ def _tried(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
         return None, error
 
 
-async def _awaited(awaitable: Awaitable[T], polling: Polling) -> tuple[T | None, Exception | None]:
+async def _awaited[T](awaitable: Awaitable[T], polling: Polling) -> tuple[T | None, Exception | None]:
     """The result of an awaitable, or its error. It is cancelled when the wait is over."""
     library = running_library()
     assert library is not None, "a coroutine runs in an event loop"

@@ -1,7 +1,5 @@
 """Sets up the plugin's options that last for a whole pytest run."""
 
-from __future__ import annotations
-
 import atexit
 import errno
 import os

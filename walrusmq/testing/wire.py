@@ -1,11 +1,9 @@
 """Inspects any Kafka cluster through the Kafka protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.client import Admin, ConnectError, Consumer
 from walrusmq.client.admin import listings
@@ -22,7 +20,6 @@ from walrusmq.testing.state.topics import plain_configs
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 MARKER_CHECKS = 200
 """How many times a read polls for ending transactions to finish, before it goes ahead anyway."""
@@ -144,14 +141,14 @@ class OverTheWire(Contents):
         spans = {partition: span for partition, span in self._spans().items() if partition.topic in group.topics}
         return sum(known.get(partition, span.end - span.start) for partition, span in spans.items())
 
-    def _ask(self, question: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+    def _ask[T](self, question: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
         async def ask() -> T:
             async with Admin(self.bootstrap_servers, client_id=OWN_CLIENT_ID) as admin:
                 return await question(admin)
 
         return self._run(ask)
 
-    def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _run[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         if self._thread is None:
             raise RuntimeError("this isn't running: use it in a with block, or call start() first")
         return self._thread.run(work())

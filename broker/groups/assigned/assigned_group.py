@@ -5,8 +5,6 @@ of a request round (``rounds.py``) apply in memory at once, and are undone if th
 no clock here.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The assignors for consumer groups are sticky: they try to leave partitions with their current members.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -17,7 +15,7 @@ MAX_BALANCING_PASSES = 10
 #: The limit on (member, partition) pairs in a share group's target. Each pair costs memory, and time in every fetch.
 MAX_SHARED_PAIRS = 20_000
 
-PartitionId = tuple[bytes, int]
+type PartitionId = tuple[bytes, int]
 """A topic's id, and a partition's index."""
 
 
@@ -29,7 +27,7 @@ class Subscriber(NamedTuple):
     """Its part of the previous target."""
 
 
-Assignor = Callable[[Sequence[Subscriber], Mapping[bytes, int]], Steps[list[set[PartitionId]]]]
+type Assignor = Callable[[Sequence[Subscriber], Mapping[bytes, int]], Steps[list[set[PartitionId]]]]
 """Takes the members and each topic's number of partitions. Returns each member's partitions, in the same order."""
 
 

@@ -1,12 +1,10 @@
 """The members of consumer groups (KIP-848) and share groups. Members are immutable, so a change is easy to undo."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, ValuesView
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.assigned.subscriptions import Subscription
@@ -28,9 +26,8 @@ CONSUMER_BYTES = 1500
 NAME_BYTES = 170
 HELD_BYTES = 200
 
-K = TypeVar("K", bound=Hashable)
 
-Seat = tuple[str | None, str | None]
+type Seat = tuple[str | None, str | None]
 """A member's key in the target assignment. A static member uses its instance id, which survives a restart."""
 
 
@@ -245,7 +242,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         self.classic_count += 0 if member.classic is None else change
 
 
-def _add(counts: Counter[K], keys: Iterable[K], change: int) -> None:
+def _add[K: Hashable](counts: Counter[K], keys: Iterable[K], change: int) -> None:
     """Add ``change`` to each key's count. Keys that reach zero are removed, so that they don't pile up."""
     for key in keys:
         counts[key] += change

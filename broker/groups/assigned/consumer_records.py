@@ -1,7 +1,5 @@
 """The stored form of a group with the protocol of KIP-848: a record for its epoch, and two for each member."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

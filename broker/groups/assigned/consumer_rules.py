@@ -1,7 +1,5 @@
 """The rules for consumer groups (KIP-848) and share groups, from a node's settings and a group's configs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 

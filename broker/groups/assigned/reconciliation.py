@@ -4,8 +4,6 @@ A member first revokes the partitions that it loses, and keeps its old epoch mea
 once no other member holds it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from dataclasses import replace
 
@@ -20,7 +18,7 @@ from walrusmq.broker.groups.assigned.targets import Target
 from walrusmq.protocol.errors import FencedMemberEpoch, IllegalGeneration, KafkaError, StaleMemberEpoch
 from walrusmq.runtime.timing.time_slicer import Steps
 
-Owned = Set[PartitionId] | None
+type Owned = Set[PartitionId] | None
 """The partitions that a member says it has. None if it doesn't say."""
 
 

@@ -5,8 +5,6 @@ round begins when that write has succeeded or failed. So no later change builds 
 to undo.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

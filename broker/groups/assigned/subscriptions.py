@@ -1,7 +1,5 @@
 """Resolves the topic names and regular expressions (*patterns*) in a group's subscriptions to existing topics."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from functools import reduce
@@ -27,7 +25,7 @@ class Viewer(NamedTuple):
     host: str
 
 
-MaySee = Callable[[Viewer, str], bool]
+type MaySee = Callable[[Viewer, str], bool]
 """Tells whether ACLs let a member describe the topic of this name."""
 
 

@@ -3,8 +3,6 @@
 The target isn't stored. After a load, it is rebuilt from the members' current partitions, which sticky assignors keep.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -5,8 +5,6 @@ of Kafka's coordinator, with static members (KIP-345), member ids that are issue
 of protocol type and name (KIP-559).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from walrusmq.broker.coordination.records import StateRecord

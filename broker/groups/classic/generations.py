@@ -1,7 +1,5 @@
 """How a classic group gets from one generation to the next: its rebalances, sessions and deadlines. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from walrusmq.broker.coordination.effects import Pause

@@ -1,7 +1,5 @@
 """A classic group's outputs: responses to its members, and state to store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -35,7 +33,7 @@ class Store:
     value: GroupMetadataValue
 
 
-Effect = Reply | Store
+type Effect = Reply | Store
 """An action that a classic group asks its shard to take."""
 
 #: The rebalance timeout in old versions, which have none. The session timeout is used instead.

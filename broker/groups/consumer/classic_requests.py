@@ -5,8 +5,6 @@ following SyncGroup returns its assignment. Heartbeat only tells a member when t
 generation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, MemberProgress, check_texts

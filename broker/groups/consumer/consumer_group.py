@@ -3,8 +3,6 @@
 Its requests are in ``consumer_requests`` and ``classic_requests``. ``assigned/rounds.py`` runs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Protocol

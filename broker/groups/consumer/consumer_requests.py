@@ -1,11 +1,9 @@
 """Handles a consumer group's requests: ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from walrusmq.broker.groups.assigned.assigned_group import AssignedGroup
 from walrusmq.broker.groups.assigned.assignors import PartitionId
@@ -42,8 +40,6 @@ from walrusmq.runtime.timing.time_slicer import Steps
 UNCHANGED = -1
 CLASSIC_MEMBER = 0
 CONSUMER_MEMBER = 1
-
-T = TypeVar("T")
 
 
 class Client(NamedTuple):
@@ -243,7 +239,7 @@ def _with_names(partitions: Iterable[PartitionId], group: ConsumerGroup) -> Step
     return described.Assignment(topic_partitions=(yield from with_names(partitions, group, described.TopicPartitions)))
 
 
-def with_names(partitions: Iterable[PartitionId], group: AssignedGroup, entry: Callable[..., T]) -> Steps[list[T]]:
+def with_names[T](partitions: Iterable[PartitionId], group: AssignedGroup, entry: Callable[..., T]) -> Steps[list[T]]:
     """Group partitions by topic for a description, with one ``entry`` per topic. Deleted topics are left out."""
     entries = []
     for topic_id, indexes in (yield from by_topic(partitions)).items():

@@ -3,11 +3,8 @@
 Both happen while the group runs, so that an application can change its protocol in a rolling restart.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
-from typing import TypeVar
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
 from walrusmq.broker.groups.assigned.consumer_members import Classic, ConsumerMember, ConsumerRoster, MemberProgress
@@ -29,8 +26,6 @@ from walrusmq.runtime.timing.time_slicer import Steps
 #: Later versions of the consumer protocol only add fields at the end.
 LATEST_VERSION = 3
 _VERSION = struct.Struct(">h")
-
-T = TypeVar("T")
 
 
 def from_classic(member: ClassicMember, image: ImageState) -> Steps[tuple[ConsumerMember, set[PartitionId]]]:
@@ -134,7 +129,7 @@ def _version_of(data: bytes) -> int:
     return min(version, LATEST_VERSION)
 
 
-def _decode_member_data(kind: type[T], data: bytes) -> Steps[T]:
+def _decode_member_data[T](kind: type[T], data: bytes) -> Steps[T]:
     try:
         message, _ = yield from codec(kind, _version_of(data)).decode_in_steps(data, _VERSION.size)
     except MalformedMessage as error:

@@ -5,8 +5,6 @@ Members can share a partition, so nothing is ever revoked, and one heartbeat giv
 records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from enum import Enum

@@ -1,7 +1,5 @@
 """The stored form of a share group: a record for its epoch, two for each member, and one for each partition."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """Handles a share group's requests: ShareGroupHeartbeat and ShareGroupDescribe (KIP-932)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from walrusmq.broker.groups.assigned.consumer_members import JOIN_EPOCH, LEAVE_EPOCH, ConsumerMember, check_texts

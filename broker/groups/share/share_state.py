@@ -4,8 +4,6 @@ A partition's leader first *claims* the state. The claim starts a new state epoc
 So a later claim, like a change by an administrator, makes the writes of all earlier leaders fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
 from itertools import starmap

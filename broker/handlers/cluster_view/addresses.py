@@ -1,7 +1,5 @@
 """The node addresses and partition leaders that are advertised to clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Asks any node about its clients, on behalf of a user."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.protocol.errors import BrokerNotAvailable

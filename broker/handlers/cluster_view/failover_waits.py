@@ -4,8 +4,6 @@ A failover takes a fraction of a second. A client that is told of a dead leader,
 Listings of groups and transactions are refused meanwhile, because they would be incomplete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable

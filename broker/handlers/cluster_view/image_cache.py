@@ -1,21 +1,17 @@
 """Caches values that handlers derive from the cluster image (the metadata), until the image changes."""
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.runtime.limits.bounded_dict import BoundedDict
-
-Value = TypeVar("Value")
 
 #: How many whole responses are cached. Clients of one kind use the same version, and a response for 10,000 partitions
 #: takes half a megabyte.
 MAX_ENCODED_RESPONSES = 16
 
 
-class ImageCache(Generic[Value]):
+class ImageCache[Value]:
     """Values derived from an image. The key must cover all other inputs. Never modify a cached value."""
 
     __slots__ = ("_image", "_index", "_values")

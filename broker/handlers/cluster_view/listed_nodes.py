@@ -1,7 +1,5 @@
 """Keeps a dead node in Metadata's list of brokers for a while, because librdkafka stalls if a broker vanishes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Decides which clients get a node's network address instead of an advertised loopback address."""
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.broker.handlers.context import Context

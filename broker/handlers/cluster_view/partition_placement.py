@@ -1,7 +1,5 @@
 """Partition placement as reported to clients: leader, replicas and offline replicas."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import NodeAddress

@@ -4,8 +4,6 @@ A partition has one *open* segment, which is being written, and older *sealed* s
 nodes. Open segments are judged by their `Placement`, so every count agrees with what Metadata tells clients.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -23,8 +21,8 @@ from walrusmq.segments.segment import STORE, SealedSegment
 
 SEGMENTS_PER_STEP = 500
 
-ConfigOf = Callable[[TopicImage], LogConfig]
-Sums = dict[tuple[int, ...], list[int]]
+type ConfigOf = Callable[[TopicImage], LogConfig]
+type Sums = dict[tuple[int, ...], list[int]]
 """The number and the total bytes of sealed segments, keyed by the nodes that hold them."""
 
 

@@ -1,7 +1,5 @@
 """Puts the replica counts into a description of the cluster, for DescribeCluster and for the page's findings."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, ReplicaCounts, count_replicas

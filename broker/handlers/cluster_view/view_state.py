@@ -1,7 +1,5 @@
 """What a node keeps between the requests that ask about the cluster, such as Metadata."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES, ImageCache

@@ -9,8 +9,6 @@ A handler whose permissions depend on what it finds says so with `in_handler`, a
 A node without an authorizer has no guards.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from functools import partial
@@ -55,9 +53,9 @@ NOT_ASKED_FOR = -0x8000_0000
 #: The ACL resource type for each of Kafka's config resource types. All other types need a permission on the cluster.
 _CONFIG_OWNERS = {2: TOPIC, 32: GROUP}
 
-Check = Callable[[Any, Context], KafkaError | None]
+type Check = Callable[[Any, Context], KafkaError | None]
 """Checks a request or one of its items. Returns the error, or None if it is allowed."""
-Refuse = Callable[[Any, KafkaError, Context], Outcome]
+type Refuse = Callable[[Any, KafkaError, Context], Outcome]
 """Makes the response that refuses a whole request, where `refused_responses` can't."""
 
 
@@ -82,7 +80,7 @@ class InHandler(NamedTuple):
     description: str
 
 
-Need = RequestPermission | ItemPermission | InHandler
+type Need = RequestPermission | ItemPermission | InHandler
 
 
 def on_cluster(

@@ -5,8 +5,6 @@ so a refusal copies the fields that identify the item, such as a topic's name. T
 result. If that has no field for it, the code goes into the results of the item's *parts*, such as its partitions.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cache
 from typing import Any

@@ -3,10 +3,7 @@
 A handler whose response can be much larger than its request counts each part before building it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
-from typing import TypeVar
 
 from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.runtime.timing.time_slicer import TimeSlicer
@@ -20,8 +17,6 @@ MAX_RESPONSE_STRUCTS = 1 << 19
 LARGE_RESPONSE_BYTES = 1 << 20
 LARGE_RESPONSE_STRUCTS = 1 << 13
 
-T = TypeVar("T")
-
 
 class ResponseSize:
     """Tracks the size of one response."""
@@ -32,7 +27,7 @@ class ResponseSize:
         self._structs = 0
         self._size_bytes = 0
 
-    async def each(self, things: Iterable[T], slicer: TimeSlicer) -> AsyncIterator[T]:
+    async def each[T](self, things: Iterable[T], slicer: TimeSlicer) -> AsyncIterator[T]:
         """Like `TimeSlicer.each`. Once the response is large, this also waits until no other large one is built."""
         async for thing in slicer.each(things):
             yield thing

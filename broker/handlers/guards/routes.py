@@ -1,7 +1,5 @@
 """Wraps handlers in the checks of moves, ACLs, session expiry and quotas, as far as these are needed."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -4,8 +4,6 @@ A request is served at once. If it exceeds the quota, its response says how long
 reads nothing from that connection meanwhile.
 """
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from types import CoroutineType

@@ -1,7 +1,5 @@
 """Counts and logs the records that were sent with acks=0 and refused. Their producer never learns of it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header

@@ -4,8 +4,6 @@ A client can do nothing about a storage error, so the fetch goes on waiting for 
 once. If the client then repeats the same failing request, each response is delayed twice as long as the previous one.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.cluster_view.addresses import leader_hint
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, CLUSTER_ACTION, READ, topic_refusal

@@ -1,7 +1,5 @@
 """Detects stuck consumers, which fetch the same offset again and again."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.records.subscription import PartitionKey
 
 #: How many repeats in a row count as stuck. One repeat may just be a consumer that dropped its buffer.

@@ -3,8 +3,6 @@
 Only *due* partitions are read. The others are *idle*: they haven't changed since the last read (``subscription.py``).
 """
 
-from __future__ import annotations
-
 from functools import cache, lru_cache
 
 from walrusmq.broker.forwarding.stale_clients import (

@@ -1,7 +1,5 @@
 """Builds the response to a fetch, from the results of its last read and the kept answers of its idle partitions."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from walrusmq.broker.forwarding.stale_clients import (

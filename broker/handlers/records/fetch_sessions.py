@@ -4,8 +4,6 @@ In a fetch session (KIP-227), a client names its partitions once, and then only 
 session names all of them each time, and its subscription is kept for its connection.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, OrderedDict
 from collections.abc import Iterable

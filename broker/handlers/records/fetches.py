@@ -1,7 +1,5 @@
 """What a node remembers of its consumers' fetches: those that wait now, and what earlier ones have left."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol
 

@@ -5,8 +5,6 @@ those of a decoded request, they mean the same, and the response differs in only
 again would take a third of a small request's time. A batch that can't be appended at once is left to the handler.
 """
 
-from __future__ import annotations
-
 import struct
 from functools import partial
 from typing import Any
@@ -200,7 +198,7 @@ class ProduceFastPath:
             base_offset, end_offset, log_append_time_ms, is_acknowledged = partition.append_fields(
                 prepared, self._now_ms(), self._sender, with_ticket or self._origin
             )
-        except (InvalidTimestamp, EarlierBatchesPending, MayNotPlace):
+        except InvalidTimestamp, EarlierBatchesPending, MayNotPlace:
             return None  # the slow path reports errors per record, can wait for earlier batches, and checks rights
         except NeedsTicket:
             origin = with_ticket or self._origin

@@ -1,7 +1,5 @@
 """Completes a Produce response with error codes and the addresses of new leaders, or suppresses it for acks=0."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from walrusmq.broker.forwarding.batch_forwarder import UNKNOWN_OUTCOMES

@@ -7,8 +7,6 @@ A member also serves the sealed segments. It reads those that it lacks from the 
 A referral to that holder wouldn't work: Java ignores one to a node that Metadata doesn't list for the partition.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.forwarding.stale_clients import epoch_to_check
 from walrusmq.broker.handlers.cluster_view.addresses import address_of
 from walrusmq.broker.handlers.context import Context

@@ -4,8 +4,6 @@ A *referral* tells a consumer to read from another node. If the consumer comes b
 node has refused it, can't be reached, or is unknown to it. The referrals then pause, for twice as long each time.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from walrusmq.runtime.limits.bounded_dict import BoundedDict

@@ -10,8 +10,6 @@ partition due:
    log, which covers permissions, leaders, epochs, log starts and deletions, and the validity of the node's lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import compress, count, filterfalse
@@ -32,9 +30,9 @@ FIRST_VERSION_WITH_IDS = 13
 #: How many partitions one step may handle in bulk.
 PARTITIONS_PER_STEP = 2000
 
-TopicKey = str | bytes
+type TopicKey = str | bytes
 """A topic's name (Fetch up to 12) or id (from 13)."""
-PartitionKey = tuple[TopicKey, int]
+type PartitionKey = tuple[TopicKey, int]
 
 
 @dataclass(slots=True, eq=False)

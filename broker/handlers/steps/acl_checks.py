@@ -1,7 +1,5 @@
 """The checks that DescribeAcls, CreateAcls and DeleteAcls share."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.handling import NO_RESPONSE, Unanswered
 from walrusmq.protocol.acls import Acl, AclFilter, Operation, PatternType, Permission, ResourceType

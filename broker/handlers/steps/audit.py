@@ -1,7 +1,5 @@
 """Logs who has changed what. The line is in the log of the node that got the request."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context, audit_logger
 from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut

@@ -4,8 +4,6 @@ That request replaces all configs of a resource. It is the only one that aiokafk
 rarely expect that. Tools that reset a config by leaving it out can state the lower value instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from walrusmq.broker.handlers.context import Services

@@ -1,7 +1,5 @@
 """Carries out what an admin request asks for each of its partitions, a few at a time and within its timeout."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Protocol
@@ -14,7 +12,7 @@ from walrusmq.runtime.timing.time_slicer import batches
 CHANGES_AT_ONCE = 20
 """How many partitions are changed at a time. Each change may briefly hold up the partition's producers."""
 
-Change = Callable[[], Awaitable[object]]
+type Change = Callable[[], Awaitable[object]]
 
 
 class Outcome(Protocol):

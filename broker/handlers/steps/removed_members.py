@@ -9,8 +9,6 @@ kafka-python also keeps its positions if that error arrives while it prepares a 
 it has, its heartbeats and commits get REBALANCE_IN_PROGRESS, and it keeps its id.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.groups.classic.group_messages import refused_join
 from walrusmq.broker.handlers.context import Context
 from walrusmq.protocol.codec import codec

@@ -1,11 +1,9 @@
 """The common steps of ShareFetch and ShareAcknowledge: sessions, acknowledgements, and leader hints."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context, note_read
@@ -19,9 +17,8 @@ from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.segments.sync.commit import settles
 
-T = TypeVar("T")
-ShareRequest = ShareFetchRequest | ShareAcknowledgeRequest
-Outcomes = dict[PartitionKey, KafkaError | None]
+type ShareRequest = ShareFetchRequest | ShareAcknowledgeRequest
+type Outcomes = dict[PartitionKey, KafkaError | None]
 
 BATCH_OPTIMIZED = 0
 RECORD_LIMIT = 1
@@ -32,7 +29,7 @@ NEEDS = (
 )
 
 
-def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
+def session_of[T](request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
     """Check a request, and open or update its session. Closing a session is left to the caller. Raises KafkaError."""
     group_id = request.group_id
     member_id = request.member_id

@@ -3,8 +3,6 @@
 They are served because tools guess a broker's version from its APIs, and would take it for Kafka 1.0.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.ports import ANONYMOUS
 from walrusmq.protocol.errors import ErrorCode

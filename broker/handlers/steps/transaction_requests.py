@@ -1,7 +1,5 @@
 """The common steps of the handlers for transactional producers: finding the coordinator, and choosing error codes."""
 
-from __future__ import annotations
-
 import re
 
 from walrusmq.broker.coordination.state_log import state_partition

@@ -7,8 +7,6 @@ The hello negotiates one version per connection, and all other APIs use it. When
 goes up. Hello and HelloProof stay at 0, so that any two nodes can tell each other that they are incompatible.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from functools import cached_property
 from importlib import import_module

@@ -1,7 +1,5 @@
 """AskRegistry: a node passes an HTTP request for the schema registry on to the leader of ``_schemas``."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, String
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """AwaitApplied: a node asks another to say when it has applied an entry of the metadata log."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import Request, field, message
 

@@ -4,8 +4,6 @@ A *share state* is a share group's progress in one partition. A leader first *cl
 fences earlier leaders. It can then write changes.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """ClaimTransactions: a leader asks a coordinator which of its partitions' open transactions the coordinator knows."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -3,8 +3,6 @@
 One request batches many *questions*. Each question is one `Step` for one partition.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int8, Int16, Int32, Int64, Uuid

@@ -4,8 +4,6 @@ The overview polls every second, and there may be thousands of partitions. So th
 of the same length, which are decoded at once.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWarning
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid

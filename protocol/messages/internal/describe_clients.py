@@ -1,7 +1,5 @@
 """DescribeClients: a node asks another for its clients, on behalf of a user who can reach only one of them."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.primitives import ErrorText, Int16, String
 from walrusmq.protocol.schema import Request, field, message

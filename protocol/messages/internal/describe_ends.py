@@ -1,7 +1,5 @@
 """DescribeEnds: a leader says where partitions begin and end. A share group's coordinator needs that for the lag."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

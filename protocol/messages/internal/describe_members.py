@@ -1,7 +1,5 @@
 """DescribeMembers: the controller reports each member's position in the metadata log."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import Request, field, message, struct
 

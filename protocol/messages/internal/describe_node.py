@@ -1,7 +1,5 @@
 """DescribeNode: a node reports its own status. The controller adds the time of each node's last heartbeat."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

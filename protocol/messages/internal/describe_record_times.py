@@ -1,7 +1,5 @@
 """DescribeRecordTimes: ask a node for records' timestamps, and for partitions' recent ends, in parallel lists."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """FindTimestamp: the leader of a partition looks for a time in a sealed segment that another node holds."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

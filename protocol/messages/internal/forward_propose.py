@@ -1,7 +1,5 @@
 """ForwardPropose: a command goes to the controller, which proposes it to the metadata log."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """HandOverBatches: a node forwards produced batches, in order, to their partition's current leader."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

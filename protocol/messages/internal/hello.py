@@ -3,8 +3,6 @@
 Version 0 stays readable forever, so that two nodes can detect that they are incompatible.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq.protocol.primitives import Bool, Bytes, ErrorText, Int8, Int16, Int32, Int64, String, Uint16, Uuid

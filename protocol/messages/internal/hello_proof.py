@@ -1,7 +1,5 @@
 """HelloProof: both sides show that they know ``cluster.secret``, without revealing it."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """HoldSegment: ask a node to fetch a full replica of a sealed segment, before the metadata lists it as a holder."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

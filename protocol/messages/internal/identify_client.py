@@ -1,7 +1,5 @@
 """IdentifyClient: a node asks a gateway which client is behind a connection that the gateway has opened."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, String
 from walrusmq.protocol.schema import Request, field, message
 

@@ -3,8 +3,6 @@
 A positive answer is a *ticket*, which permits the leader to append that transaction's batches.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import Request, field, message, struct
 

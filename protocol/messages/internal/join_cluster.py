@@ -1,7 +1,5 @@
 """JoinCluster: a node asks any member to admit it, initially as a learner (a member without a vote)."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

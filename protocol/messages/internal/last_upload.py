@@ -1,7 +1,5 @@
 """LastUpload: a node whose stop ends the majority has another take no more records, and upload what it leads."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int64, String

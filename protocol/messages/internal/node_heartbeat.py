@@ -1,7 +1,5 @@
 """NodeHeartbeat: a node tells the controller that it is alive, and so keeps its session."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """OfferSegment: the leader of a partition asks another node to lead its next segment."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

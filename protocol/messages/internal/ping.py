@@ -1,7 +1,5 @@
 """Ping: check whether a node is alive."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, Int16
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """ProbeNode: the controller asks a node whether another one's process is gone."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32
 from walrusmq.protocol.schema import Request, field, message
 

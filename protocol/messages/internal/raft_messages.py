@@ -4,8 +4,6 @@ The connection determines the sender and receiver. Each message is a union of se
 types, as if the message had been lost.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int8, Int16, Int64
 from walrusmq.protocol.schema import Request, field, message, struct
 

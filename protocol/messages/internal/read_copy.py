@@ -3,8 +3,6 @@
 The released name of this request says "copy" for a replica.
 """
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

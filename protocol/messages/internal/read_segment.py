@@ -1,7 +1,5 @@
 """ReadSegment: the leader of a partition reads a sealed segment that another node holds."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bytes, ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

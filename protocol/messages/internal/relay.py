@@ -1,7 +1,5 @@
 """Relay: a third node forwards a request between two nodes that can't reach each other directly."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bytes, ErrorText, Int8, Int16, Int32
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """RemoveNode: ask the controller to remove a node permanently."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import Request, field, message
 

@@ -1,7 +1,5 @@
 """RollOver: ask a partition's leader to seal its open segment."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int8, Int16, Int32, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

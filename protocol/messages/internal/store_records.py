@@ -1,7 +1,5 @@
 """StoreRecords: the controller has a node upload what it has acknowledged, before a snapshot takes newer offsets."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int64, String
 from walrusmq.protocol.schema import Request, field, message
 

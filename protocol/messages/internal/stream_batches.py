@@ -1,7 +1,5 @@
 """StreamBatches: a leader sends a follower the new batches of the open segments that the follower replicates."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Records, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

@@ -1,7 +1,5 @@
 """VoidShareStates: a coordinator tells a leader that a share group's offsets were reset or deleted."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message
 

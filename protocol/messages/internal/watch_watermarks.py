@@ -1,7 +1,5 @@
 """WatchWatermarks: a follower that has readers asks the leader to keep telling it the high watermark."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.messages.internal.stream_batches import Watermark
 from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct

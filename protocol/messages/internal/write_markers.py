@@ -1,7 +1,5 @@
 """WriteMarkers: a transaction coordinator asks partition leaders to append commit or abort markers."""
 
-from __future__ import annotations
-
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 

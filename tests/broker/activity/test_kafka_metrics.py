@@ -1,7 +1,5 @@
 """``/metrics/kafka``: the cluster under kafka_exporter's names, the same from any node."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess
@@ -27,7 +25,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 pytestmark = pytest.mark.medium
 
 LAG_SECONDS = "walrus_consumergroup_lag_seconds"
-Samples = dict[tuple[str, ...], float]
+type Samples = dict[tuple[str, ...], float]
 
 
 async def scrape(node: Node) -> tuple[str, Samples]:

@@ -1,7 +1,5 @@
 """The commands, the metrics and the page agree on a group's lag, and on when it is unknown."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

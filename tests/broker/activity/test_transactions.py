@@ -1,7 +1,5 @@
 """The page and the metrics leave markers out of lag, and show the transactions that hold readers back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A node on an older copy of its metadata catches up or stops, and doesn't vote before that."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from contextlib import closing

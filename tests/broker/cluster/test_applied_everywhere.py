@@ -1,7 +1,5 @@
 """Waiting for other nodes to apply an entry: waiters share one request per node, and every wait has a limit."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """A call to another node, or to this one."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

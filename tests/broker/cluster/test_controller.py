@@ -1,7 +1,5 @@
 """The controller answers every heartbeat. An unanswered one would occupy a request slot of its connection."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A copy of a node's folder is started while that node runs."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

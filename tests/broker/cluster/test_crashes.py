@@ -1,7 +1,5 @@
 """A crashed node is declared dead without waiting for its lease, which is a minute here."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import patch

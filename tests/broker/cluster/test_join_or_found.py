@@ -1,7 +1,5 @@
 """With ``join.or.found``, a node founds a cluster only if the nodes in its ``join`` have none."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from contextlib import AsyncExitStack

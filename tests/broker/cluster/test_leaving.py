@@ -1,7 +1,5 @@
 """The removal of a node that holds records, live or dead."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Sessions in virtual time: a session never lasts longer for the node than it does for the controller."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Recovery after a majority is lost for good: one survivor becomes the only voter, and the others rejoin it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace

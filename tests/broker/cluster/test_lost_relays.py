@@ -1,7 +1,5 @@
 """A relay may be gone by the time that something is sent through it. Node 1 has no link to node 2 here."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

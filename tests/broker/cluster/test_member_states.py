@@ -1,7 +1,5 @@
 """The members' progress in the metadata log: the controller tracks it, and the other nodes ask the controller."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

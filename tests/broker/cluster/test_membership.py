@@ -1,7 +1,5 @@
 """How a member learns from the controller that it was removed, and how it updates its address in the log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A cluster that takes no records says so in ``doctor`` and in its logs, with the way out."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The ids of nodes that join without one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a node reports about the nodes in its cluster, including when some facts are unknown."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

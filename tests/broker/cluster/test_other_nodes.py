@@ -1,7 +1,5 @@
 """Redirecting clients to the nodes that lead their partitions and groups (KIP-951)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

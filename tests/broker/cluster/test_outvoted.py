@@ -1,7 +1,5 @@
 """A node whose cluster has gone back in time keeps the forgotten records, and says how to get them back."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """A peer that was named is dialed by that name, and never at its old address."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -1,7 +1,5 @@
 """Two nodes stay in the cluster when their link fails, as long as a third node reaches both."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

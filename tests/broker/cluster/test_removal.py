@@ -1,7 +1,5 @@
 """The checks before a node is removed."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.image_commands import Applied, create, register, roll
 

@@ -1,7 +1,5 @@
 """Removing in-process nodes: the controller drops them from the membership, and they stop serving clients."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A node that comes back with an empty folder replaces the one that it was."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a node reports as lost when it registers. That decides whether it is still a witness."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A node with a sick disk steps aside while a majority is healthy, says so everywhere, and comes back."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

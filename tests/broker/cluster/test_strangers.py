@@ -1,7 +1,5 @@
 """Requests from non-members and misbehaving members can't harm a node or its metadata."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

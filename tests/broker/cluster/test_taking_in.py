@@ -1,7 +1,5 @@
 """Which addresses the controller accepts from joining and returning nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

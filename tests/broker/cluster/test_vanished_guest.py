@@ -1,7 +1,5 @@
 """A single node keeps running, and can restart, after a second node joins and vanishes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.nodes.embedded import Wire, create_topic, running_node

@@ -1,7 +1,5 @@
 """Compaction by a running node: what stays, what goes, and what goes wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging
@@ -43,7 +41,7 @@ QUICK = {"monitor_check_ms": 2, "log_cleaner_backoff_ms": 2, "log_cleaner_min_cl
 BECOMES_TRIES = 1000
 """Ten seconds."""
 
-Entry = tuple[str, str | None]
+type Entry = tuple[str, str | None]
 
 
 @asynccontextmanager

@@ -1,7 +1,5 @@
 """Compacting a topic whose segments are spread over the nodes: the leader gathers them first."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -30,7 +28,7 @@ SETTINGS: dict[str, Any] = {
 LEADERS = (1, 2, 3, 1, 2, 1)
 """The leader of each of the topic's segments."""
 
-Found = list[tuple[int, bytes | None, bytes | None]]
+type Found = list[tuple[int, bytes | None, bytes | None]]
 """Offset, key and value of each record."""
 
 

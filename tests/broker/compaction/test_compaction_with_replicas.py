@@ -1,7 +1,5 @@
 """The leader compacts a segment, and the other holders copy the result."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import shutil

@@ -1,7 +1,5 @@
 """Running nodes merge small segments. The simulator adds outages, backups and restores."""
 
-from __future__ import annotations
-
 import shutil
 import struct
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A coordinator's log in which a batch's length is damaged, so that the batch looks unfinished."""
 
-from __future__ import annotations
-
 import pytest
 from support.segments.segment_stores import Image, a_partition, a_store, append
 

@@ -1,7 +1,5 @@
 """The live records of a log, against a model that reads the whole log again after each record."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

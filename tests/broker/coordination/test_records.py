@@ -1,7 +1,5 @@
 """The format of a coordinator's records, and the partition that stores a group id."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.broker.coordination import records

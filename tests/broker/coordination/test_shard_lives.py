@@ -1,7 +1,5 @@
 """When shards are loaded and dropped, and how their effects are carried out. The test plays the shards and the log."""
 
-from __future__ import annotations
-
 from collections import deque
 from types import SimpleNamespace
 

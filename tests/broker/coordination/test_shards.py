@@ -1,7 +1,5 @@
 """What the shell does when a write has no certain outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """When a snapshot is due, and which one a load trusts. The log is in memory."""
 
-from __future__ import annotations
-
 import random
 import struct
 

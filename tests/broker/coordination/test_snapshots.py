@@ -1,7 +1,5 @@
 """A coordinator reads its latest snapshot and what follows, and gets the same state as from the whole log."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

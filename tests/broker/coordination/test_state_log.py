@@ -1,7 +1,5 @@
 """A coordinator's topic on a real node: how it is made, and how appends and reads end."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

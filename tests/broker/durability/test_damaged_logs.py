@@ -1,7 +1,5 @@
 """A bit flips in a log while its node runs. Clients lose only that batch, wherever its segment is."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Kafka's flush settings only add syncs."""
 
-from __future__ import annotations
-
 import pytest
 from support.disks.crash_disk import CrashDisk
 from support.nodes.embedded import Wire, create_topic, running_node, settings

@@ -1,7 +1,5 @@
 """Each row of the verdict's table, on the folder of a real node. Also moved folders, and what damage holds up."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """With no byte free, a node or a cluster can still free its disks, however many partitions and commands it has."""
 
-from __future__ import annotations
-
 import asyncio
 from glob import glob
 

@@ -1,7 +1,5 @@
 """While a sync is blocked, no unsynced record is acknowledged or visible. Afterwards they all arrive in order."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Random histories of the cluster image: it stays consistent, and a snapshot is equivalent to a replay."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

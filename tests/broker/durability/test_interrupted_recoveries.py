@@ -1,7 +1,5 @@
 """Repairing a log removes the evidence of its loss. Still no offset is reused if the node dies in the middle."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """However a running node's folder is copied, a start on the copy has all earlier records, or is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The cluster image survives restarts of its metadata log."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

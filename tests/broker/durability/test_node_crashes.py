@@ -3,8 +3,6 @@
 A failure prints its seed. `_History(folder, seed)` replays it, except for thread timing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

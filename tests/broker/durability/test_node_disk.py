@@ -1,7 +1,5 @@
 """A full or broken disk over the wire: writes get a clear error, reads keep working, and the node recovers."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """Each row of the recovery table, for a segment's log, the journal and the metadata log."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

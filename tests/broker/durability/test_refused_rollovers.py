@@ -1,7 +1,5 @@
 """Rollovers while the metadata log can't be written: appends fail until the segment is sealed, exactly once."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from pathlib import Path

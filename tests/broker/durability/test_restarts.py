@@ -1,7 +1,5 @@
 """A data folder keeps its ids, segments and records across many clean and unclean restarts."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """However a folder was restored or copied, no offset, leader epoch or producer id is given out again."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

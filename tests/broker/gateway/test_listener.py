@@ -1,7 +1,5 @@
 """What a client of the gateway sees of three nodes, request by request."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Iterator
@@ -48,7 +46,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-Nodes = tuple[Node, Node, Node]
+type Nodes = tuple[Node, Node, Node]
 #: With so long a lease, no node is declared dead during a test.
 SETTINGS: dict[str, Any] = {
     "gateway_listen": 0,

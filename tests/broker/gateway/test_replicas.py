@@ -1,7 +1,5 @@
 """The gateway shows one replica of each partition. No tool may lose the others by believing that."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """However many clients ask at once, and however slowly they read, the gateway's memory stays near its limit."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tracemalloc

@@ -1,7 +1,5 @@
 """Transactions through the gateway of a node that neither leads their partitions nor coordinates them."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """How the group coordinator finds a request's group, and follows the node's settings."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.wire.group_members import commit, join_request, make_coordinator, stable_member

@@ -1,7 +1,5 @@
 """What happens to groups and offsets when their node stops or their topics are deleted."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Offsets expire as in Kafka (KIP-211). An empty group expires with its last offset."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Awaitable, Callable
@@ -34,7 +32,7 @@ RETENTION_MS = RETENTION_MINUTES * 60_000
 #: An OffsetCommit version in which the client sets the retention time.
 WITH_RETENTION = 4
 
-Scenario = Callable[[Node, Wire, MovedClock], Awaitable[None]]
+type Scenario = Callable[[Node, Wire, MovedClock], Awaitable[None]]
 
 
 def run(folder: Path, *lives: Scenario) -> None:

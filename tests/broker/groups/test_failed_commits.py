@@ -1,7 +1,5 @@
 """A write that fails gets the same error as in Kafka, and has no visible effect."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

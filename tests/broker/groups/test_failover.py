@@ -1,7 +1,5 @@
 """Groups whose partition of ``__consumer_offsets`` has several replicas, and changes its leader."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

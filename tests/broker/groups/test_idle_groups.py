@@ -1,7 +1,5 @@
 """By default, a group's offsets stay as long as its topic, unless the memory for groups is short."""
 
-from __future__ import annotations
-
 import re
 
 from support.nodes.embedded import Wire, create_topic, running_node

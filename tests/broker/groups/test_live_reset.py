@@ -1,7 +1,5 @@
 """Resetting a group while its members run: no commit from before the reset can undo it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stored groups load in the background, and clients get no wrong answers in the meantime."""
 
-from __future__ import annotations
-
 import errno
 from itertools import count
 from pathlib import Path

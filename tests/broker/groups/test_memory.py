@@ -1,7 +1,5 @@
 """The memory for groups and offsets is limited, and the limit only affects the client that uses it up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

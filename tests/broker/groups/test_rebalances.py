@@ -1,7 +1,5 @@
 """Each rebalance is logged and remembered with its cause, and only a group that never settles counts as restless."""
 
-from __future__ import annotations
-
 import logging
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Seeded schedules of a group shard's offsets, with transactions, removals and refused writes."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 

@@ -1,7 +1,5 @@
 """What a shard does with commits, markers and removals between their request and their write's outcome."""
 
-from __future__ import annotations
-
 import pytest
 from support.coordinators.consumer_world import GROUP, HOST, Consumer, World
 from support.metadata.image_commands import topic_id

@@ -1,7 +1,5 @@
 """The ACL requests: there is no authorizer, and each says so."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """AlterConfigs and IncrementalAlterConfigs: changes take effect, show up in DescribeConfigs and persist."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any
@@ -29,7 +27,7 @@ from walrusmq.protocol.records.batch import Producer
 
 TOPIC, NODE = 2, 4
 TOPIC_SOURCE, NODE_SOURCE, ALL_NODES_SOURCE, DEFAULT_SOURCE = 1, 2, 3, 5
-Shown = list[tuple[str | None, int]]
+type Shown = list[tuple[str | None, int]]
 
 
 def change(kind: int, name: str, **values: str | None) -> single.AlterConfigsResource:

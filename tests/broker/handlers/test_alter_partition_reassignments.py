@@ -1,7 +1,5 @@
 """AlterPartitionReassignments: what each request leads to. Real moves are in ``test_reassignments_and_elections``."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Changing and describing users: Kafka's errors, snapshots, and other nodes."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

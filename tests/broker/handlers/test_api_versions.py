@@ -1,7 +1,5 @@
 """ApiVersions: version ranges, features, and the check of the cluster and node ids."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

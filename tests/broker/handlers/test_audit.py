@@ -1,7 +1,5 @@
 """The log says who has changed what."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

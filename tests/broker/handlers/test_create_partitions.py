@@ -1,7 +1,5 @@
 """CreatePartitions: adding partitions, and the requests that are rejected."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

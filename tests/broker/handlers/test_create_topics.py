@@ -1,7 +1,5 @@
 """CreateTopics: each topic's outcome, validation only, and what the answer shows."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

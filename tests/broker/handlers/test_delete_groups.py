@@ -1,7 +1,5 @@
 """DeleteGroups over the wire."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.nodes.embedded import Wire, create_topic, running_node

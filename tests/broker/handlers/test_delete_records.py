@@ -1,7 +1,5 @@
 """DeleteRecords: moving the log start offset, and the requests that are rejected."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

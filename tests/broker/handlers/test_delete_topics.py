@@ -1,7 +1,5 @@
 """DeleteTopics: by name, by id, and what can't be deleted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

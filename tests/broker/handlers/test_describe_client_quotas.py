@@ -1,7 +1,5 @@
 """DescribeClientQuotas: which filters are valid, and what they select."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 
@@ -13,7 +11,7 @@ from walrusmq.broker.metadata.quotas import Entity
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_client_quotas import ComponentData, DescribeClientQuotasRequest
 
-Filter = tuple[str, int, str | None]
+type Filter = tuple[str, int, str | None]
 EXACT, DEFAULT, SPECIFIED = 0, 1, 2
 #: Entities as a response has them, where None is the default.
 ENTITIES = [

@@ -1,7 +1,5 @@
 """DescribeCluster: nodes and endpoint types."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """DescribeConfigs: accurate topic and node configs, in the form that Kafka's tools expect."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any
@@ -28,7 +26,7 @@ TOPIC_SOURCE, START_SOURCE, DEFAULT_SOURCE = 1, 4, 5
 BOOLEAN, STRING, INT, LONG, LIST, PASSWORD = 1, 2, 3, 5, 7, 9
 
 ALL_OF_TOPICS = {*TOPIC_CONFIGS, *TOPIC_CONFIGS_WITHOUT_EFFECT}
-Configs = dict[str, DescribeConfigsResourceResult]
+type Configs = dict[str, DescribeConfigsResourceResult]
 #: Our settings that are not read-only in Kafka 4.4's DescribeConfigs, except `listeners`, which needs a restart here.
 CHANGEABLE_IN_KAFKA = frozenset(
     (

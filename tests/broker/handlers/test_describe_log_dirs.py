@@ -1,7 +1,5 @@
 """DescribeLogDirs: the real sizes of the partitions and the disk."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """DescribeProducers: the idempotent producers that have written to a partition."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

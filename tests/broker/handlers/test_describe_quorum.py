@@ -1,7 +1,5 @@
 """DescribeQuorum: the members of the metadata log."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """DescribeTopicPartitions: topics in order, page by page."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 from unittest.mock import AsyncMock
@@ -21,7 +19,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
 from walrusmq.runtime.timing import time_slicer
 
-Page = tuple[list[tuple[str, int, list[int]]], tuple[str, int] | None]
+type Page = tuple[list[tuple[str, int, list[int]]], tuple[str, int] | None]
 
 
 def with_topics(**partitions: int) -> FakeNode:

@@ -1,7 +1,5 @@
 """DescribeUserScramCredentials: no user has credentials."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Fetch over the wire: offsets, size limits and errors."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

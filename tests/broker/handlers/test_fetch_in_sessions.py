@@ -1,7 +1,5 @@
 """Fetch sessions over the wire (KIP-227): a client lists its partitions once, and then only gets changes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -24,7 +22,7 @@ BY_NAME = 12
 BY_ID = 13
 FOREVER_MS = 200_000
 
-Told = dict[int, tuple[int, int, int]]
+type Told = dict[int, tuple[int, int, int]]
 """By partition: error code, high watermark, number of records."""
 
 

@@ -1,7 +1,5 @@
 """Heartbeat over the wire: a repeated heartbeat is handled like the first one."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Idempotent producers over the wire (KIP-98): each batch once, in order, across rollovers and restarts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """InitProducerId: unique ids, and the requests that are rejected."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

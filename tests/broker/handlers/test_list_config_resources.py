@@ -1,7 +1,5 @@
 """ListConfigResources: the topics and nodes, by type."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.handler_fakes import FakeNode, answer
 

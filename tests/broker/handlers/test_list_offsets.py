@@ -1,7 +1,5 @@
 """ListOffsets: ends, times, special timestamps, errors."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """ListPartitionReassignments: filters. Real reassignments are in ``test_reassignments_and_elections``."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.handler_fakes import FakeNode, answer
 from support.metadata.image_commands import create, topic_id

@@ -1,7 +1,5 @@
 """Metadata: topics by name and id, nodes and their addresses, creation on demand."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

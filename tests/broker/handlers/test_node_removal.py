@@ -1,7 +1,5 @@
 """UnregisterBroker and RemoveRaftVoter: error codes, which match Kafka 4.4 where it has an equivalent."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

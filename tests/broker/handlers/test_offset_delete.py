@@ -1,7 +1,5 @@
 """OffsetDelete over the wire."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

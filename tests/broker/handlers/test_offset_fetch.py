@@ -1,7 +1,5 @@
 """No client may take a coordinator's error for a group without offsets: it would skip or repeat records."""
 
-from __future__ import annotations
-
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from support.metadata.handler_fakes import FakeConnection, FakeContext

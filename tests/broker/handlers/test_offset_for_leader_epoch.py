@@ -1,7 +1,5 @@
 """OffsetForLeaderEpoch: where epochs ended, and which epochs are refused."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.handler_fakes import FakeNode, FakePartition, answer
 

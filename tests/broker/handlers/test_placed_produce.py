@@ -1,7 +1,5 @@
 """Produce with placed batches, which name their own offsets and may have gaps."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Produce to topics that must unpack each batch, to recompress it or to check its keys and timestamps."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import AsyncIterator, Sequence

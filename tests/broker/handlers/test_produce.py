@@ -1,7 +1,5 @@
 """Produce over the wire: how batches are stored, and the errors for those that are rejected."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import AsyncIterator

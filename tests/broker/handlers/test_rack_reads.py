@@ -1,7 +1,5 @@
 """A consumer that names its rack reads from the member of the open segment in that rack."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from copy import copy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fetch, ListOffsets and DescribeProducers on a partition that has transactions."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -20,7 +18,7 @@ from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.segments.leader.partition import Partition
 
-Setup = tuple[Node, Wire, Partition]
+type Setup = tuple[Node, Wire, Partition]
 
 
 @pytest.fixture

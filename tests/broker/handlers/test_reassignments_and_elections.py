@@ -1,7 +1,5 @@
 """Reassignments, elections and changes of the number of replicas, on real nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

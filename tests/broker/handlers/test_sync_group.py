@@ -1,7 +1,5 @@
 """SyncGroup over the wire."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Waiting fetches: min_bytes, max_wait_ms, and what wakes them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A running node that loads a newer snapshot acts as if it had applied the commands it skipped."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

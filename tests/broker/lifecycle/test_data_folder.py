@@ -1,7 +1,5 @@
 """The data folder: its lock, its identity, and the errors when it can't be used."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The ids of a data folder, through ``walrusmq serve``: used by default, and checked when given."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

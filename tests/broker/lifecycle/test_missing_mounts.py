@@ -1,7 +1,5 @@
 """A node makes neither its data folder nor its store on the disk below a mount that is missing."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 

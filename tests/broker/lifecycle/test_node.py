@@ -1,7 +1,5 @@
 """A Node in a running event loop: it starts and stops at any time, next to other nodes, without leaks."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """A graceful stop under load loses no acknowledged record and truncates no response."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A graceful stop finishes in time whatever blocks it, and loses no acknowledged record."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """Creating and deleting topics while clients use them, with frequent rollovers and a low open file limit."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

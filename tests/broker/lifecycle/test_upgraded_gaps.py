@@ -1,7 +1,5 @@
 """Releases before 0.5.0 left gaps in the offsets of open logs, without the mark that tells such a gap from damage."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

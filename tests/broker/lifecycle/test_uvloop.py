@@ -1,7 +1,5 @@
 """A node also runs on uvloop, which ``uvicorn[standard]`` installs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

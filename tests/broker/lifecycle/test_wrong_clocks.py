@@ -1,7 +1,5 @@
 """A time that lies ahead holds up no seal, upload, retention or report. The simulator has whole clusters with it."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The cost of a request doesn't depend on the number of partitions and segments."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Fuzzing the broker: a malformed request costs at most one log line and a closed connection."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys
@@ -45,7 +43,7 @@ KINDS = (
 EXTREMES = (b"\xff" * 4, b"\x7f\xff\xff\xff", b"\0" * 4, b"\x80\0\0\0")
 SIZES = (-1, 0, 9, 10, 1 << 16, 100 << 20, (100 << 20) + 1, (1 << 31) - 1)
 
-Mutation = tuple[str, int, bytes]
+type Mutation = tuple[str, int, bytes]
 """The kind, the position and the bytes to use."""
 mutations = st.tuples(st.sampled_from(KINDS), st.integers(0, 1 << 16), st.binary(min_size=1, max_size=64))
 requests = st.tuples(st.sampled_from(ROUTES), st.integers(0, 1 << 16), mutations)

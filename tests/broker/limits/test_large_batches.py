@@ -1,7 +1,5 @@
 """A batch that was acknowledged can be read, whatever its size and wherever it goes."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Nothing holds the event loop for more than 20 ms, whatever a request asks for."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """Every string in every request at maximum length: it gets a response, and doesn't break later responses."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator
@@ -44,7 +42,7 @@ SENSIBLE: dict[str, Any] = {
     "timeout_ms": 10_000,
     "topic": "t",
 }
-Place = tuple[str, ...]
+type Place = tuple[str, ...]
 
 
 def texts_of(cls: type, version: int) -> Iterator[Place]:

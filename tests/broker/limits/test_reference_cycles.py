@@ -1,7 +1,5 @@
 """Partitions and groups are freed without the garbage collector, which skips old objects in a broker."""
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A disk whose writes stall: producers wait for it, nobody else does."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

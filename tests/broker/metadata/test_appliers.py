@@ -1,7 +1,5 @@
 """What the commands about nodes, floors, the object store and named configs do to the image."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.image_commands import Applied, create, register, topic_id
 

@@ -1,7 +1,5 @@
 """Metadata commands: they decode to what was encoded, and unreadable bytes raise a clear error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

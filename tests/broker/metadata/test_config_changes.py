@@ -1,7 +1,5 @@
 """Planning config changes: the resulting commands, and Kafka's error codes for invalid ones."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.handler_fakes import FakeNode
 

@@ -1,7 +1,5 @@
 """Only a topic whose name has been in use begins above epoch 0."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

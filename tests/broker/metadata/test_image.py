@@ -1,7 +1,5 @@
 """The cluster image: what each command does to it, and what it refuses."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Which nodes write a segment, and what the image demands of a rollover that has several."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

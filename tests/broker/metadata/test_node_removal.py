@@ -1,7 +1,5 @@
 """RemoveNode takes a node out of everything at once, and loses records only if it is told to."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.image_check import check_image
 from support.metadata.image_commands import Applied, create, register, roll, topic_id

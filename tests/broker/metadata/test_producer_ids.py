@@ -1,7 +1,5 @@
 """Allocating producer ids in blocks."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

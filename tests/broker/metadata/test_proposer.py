@@ -1,7 +1,5 @@
 """Several proposals at once."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

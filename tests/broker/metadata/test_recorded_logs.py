@@ -4,8 +4,6 @@ Each file in ``tests/data/metadata_logs`` has encoded commands, and what each on
 the command a new version and a new feature level, and add a file with a log that uses it.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from dataclasses import asdict
@@ -77,7 +75,7 @@ def recorded_part(found: Any, recorded: Any) -> Any:
     if isinstance(found, dict) and isinstance(recorded, dict) and {"open", "leader"} & recorded.keys():
         return {key: recorded_part(found[key], value) for key, value in recorded.items()}
     if isinstance(found, list) and isinstance(recorded, list) and len(found) == len(recorded):
-        return list(map(recorded_part, found, recorded))
+        return list(map(recorded_part, found, recorded, strict=False))
     return found
 
 

@@ -1,7 +1,5 @@
 """What the commands about replicated and sealed segments do to the image, and what they refuse."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

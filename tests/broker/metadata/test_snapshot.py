@@ -1,7 +1,5 @@
 """Snapshots of the cluster image: equal histories give equal bytes, and invalid bytes are rejected."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 

@@ -1,7 +1,5 @@
 """The metadata keeps a segment's tails without a gap, and only while they can stand in for the segment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import log2
 

@@ -1,7 +1,5 @@
 """Ids for new topics."""
 
-from __future__ import annotations
-
 import base64
 import uuid
 

@@ -1,7 +1,5 @@
 """Planning new topics: names, collisions, placement and configs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Two releases read the commands of feature level 1 differently. The epochs that clients got from either stay valid."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """/readyz waits for a restarted node's replicas, and for nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

@@ -1,7 +1,5 @@
 """Who is connected and what each connection does, and the warnings of ``doctor`` about applications."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """An overloaded node says so and names the cause. A client that makes itself wait is no overload."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import deque

@@ -1,7 +1,5 @@
 """The numbers on ``/metrics`` match what happened."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families

@@ -1,7 +1,5 @@
 """A node's readiness, and its reasons when it isn't ready."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Metrics, Metadata, the page's events and the commands tell the same story about replicas."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

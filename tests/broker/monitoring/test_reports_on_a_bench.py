@@ -132,7 +132,7 @@ STATES = {
 
 
 def begins_with(lines, beginnings):
-    return len(lines) == len(beginnings) and all(map(str.startswith, lines, beginnings))
+    return len(lines) == len(beginnings) and all(map(str.startswith, lines, beginnings, strict=False))
 
 
 @pytest.mark.parametrize("name", STATES)

@@ -1,7 +1,5 @@
 """What isn't stored yet is shown, sealed in time, and stored at a clean stop."""
 
-from __future__ import annotations
-
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import leading, put, three_nodes
 from support.nodes.restores import QUICK, commit, committed, old_node, restored_node, url_of, values

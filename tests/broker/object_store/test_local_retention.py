@@ -1,7 +1,5 @@
 """Which stored segments local retention takes off the nodes, and who keeps a replica all the same."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 

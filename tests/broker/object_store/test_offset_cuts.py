@@ -1,7 +1,5 @@
 """After a restore from the store, no group has committed an input whose result is missing."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from itertools import count

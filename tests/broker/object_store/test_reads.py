@@ -1,7 +1,5 @@
 """Consumers get from the object store what they would get from a node."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """obstore with a folder and with servers on loopback, from single calls up to a broker with a real client."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

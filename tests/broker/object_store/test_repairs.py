@@ -1,7 +1,5 @@
 """Objects that go missing or bad: nothing is dropped on their account, and they are stored again or salvaged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

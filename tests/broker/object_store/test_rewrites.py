@@ -1,7 +1,5 @@
 """A compacted partition stays restorable while it is rewritten. If it doesn't, the node and the restore say so."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

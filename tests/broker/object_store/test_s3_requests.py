@@ -1,7 +1,5 @@
 """Which requests reach an S3 store, as seen by a server on loopback that has a private CA."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """The store's work on the metadata comes in small steps, and only where something may have changed."""
 
-from __future__ import annotations
-
 from support.external.buckets import MemoryBucket
 from support.metadata.image_commands import Applied, create, register, roll, topic_id
 from support.nodes.embedded import Wire, create_topic, running_node

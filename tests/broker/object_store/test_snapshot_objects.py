@@ -1,7 +1,5 @@
 """A snapshot is written and read in small pieces, and any damage is noticed."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 import pytest

@@ -1,7 +1,5 @@
 """The controller's snapshots in the object store."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Which of the settings and the clouds' variables decide a request. Each store is a server on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

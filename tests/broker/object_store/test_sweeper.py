@@ -1,7 +1,5 @@
 """What is deleted from the object store, and who may write there."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The object store gets an open segment's records without a seal, and a restore brings them back."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

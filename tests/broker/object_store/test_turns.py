@@ -1,7 +1,5 @@
 """A cluster and a clone of its disks never delete what the other needs."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

@@ -1,7 +1,5 @@
 """A holder waits for those before it, as long as they get on."""
 
-from __future__ import annotations
-
 from walrusmq.broker.object_store.upload_takeover import SLOW_BYTES_PER_S, TAKEOVER_DELAY_S, Rank, UploadTakeover
 from walrusmq.runtime.timing.time_slicer import run_to_end
 

@@ -1,7 +1,5 @@
 """Segments go to the object store, leave the nodes only once they are safe there, and come back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """When the page raises an alarm, and what it says."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

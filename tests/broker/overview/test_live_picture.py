@@ -1,7 +1,5 @@
 """What an open page is sent: the whole cluster once, and then what changes."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The page in a real browser, through a real nginx."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

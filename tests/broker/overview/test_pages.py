@@ -1,7 +1,5 @@
 """The page's files, and who may see them."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

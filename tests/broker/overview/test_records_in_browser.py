@@ -1,7 +1,5 @@
 """A topic's records in a real browser, while they arrive, go, or can't be decoded."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

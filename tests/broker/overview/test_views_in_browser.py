@@ -1,7 +1,5 @@
 """What a real browser shows is true, or is said to be unknown. It works on a phone, and with the keyboard."""
 
-from __future__ import annotations
-
 import re
 import urllib.request
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Background work is paced only while clients are active."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import takewhile
 from unittest.mock import patch

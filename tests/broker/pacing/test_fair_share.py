@@ -1,7 +1,5 @@
 """A shared capacity that no single owner can use up."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

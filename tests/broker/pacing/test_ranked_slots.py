@@ -1,7 +1,5 @@
 """A semaphore with ranks."""
 
-from __future__ import annotations
-
 import asyncio
 
 from walrusmq.broker.pacing.ranked_slots import RankedSlots

@@ -1,7 +1,5 @@
 """Work is held to its rate."""
 
-from __future__ import annotations
-
 import asyncio
 
 from support.waiting import until

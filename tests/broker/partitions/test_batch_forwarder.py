@@ -1,7 +1,5 @@
 """The rules that keep a partition's batches in order. The test plays the leaders, and so decides each race."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.scripted_leaders import NOT_LEADER, STORED, TIMED_OUT, Stage, with_two_in_flight
 from support.timing.clocks import pausable

@@ -1,7 +1,5 @@
 """A partition that stays on its node doesn't collect the producers that have come and gone."""
 
-from __future__ import annotations
-
 from support.nodes.embedded import Wire, batch_of, create_topic, running_node
 from support.nodes.embedded_clusters import roll
 from support.timing.clocks import MovedClock

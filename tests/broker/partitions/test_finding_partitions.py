@@ -1,7 +1,5 @@
 """Looking up partitions by name, and the errors for those that this node doesn't serve."""
 
-from __future__ import annotations
-
 import pytest
 from support.metadata.handler_fakes import FakeNode, FakePartition
 

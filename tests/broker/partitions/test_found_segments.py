@@ -1,7 +1,5 @@
 """If the metadata is older than the segment files, the node records the difference at startup."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

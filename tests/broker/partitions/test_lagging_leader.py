@@ -1,7 +1,5 @@
 """A leader that has proposed its successor may be the last to learn that the cluster has agreed."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A node's partitions follow the cluster image: they open on first use, and commands change or delete them."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

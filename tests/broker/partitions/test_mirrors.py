@@ -1,7 +1,5 @@
 """A mirror takes records only from ``walrusmq copy``. Other producers get an error that they retry."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.doctor import complaints
 from support.nodes.embedded import Wire, batch_of, create_topic, running_node

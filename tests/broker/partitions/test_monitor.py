@@ -1,7 +1,5 @@
 """The monitor loop: rollovers, retention, and retries after the metadata log fails."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Requests from other nodes are always validated, and what they store is durable before it is confirmed."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

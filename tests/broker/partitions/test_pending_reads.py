@@ -1,7 +1,5 @@
 """Reads that have to wait for another node or the object store."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from random import Random

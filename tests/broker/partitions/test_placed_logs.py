@@ -1,7 +1,5 @@
 """Retention, compaction, repair and the object store, on logs whose placed batches have left gaps."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Idle partitions spread over nodes that join a cluster, and stay there."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Records stay for ``retention.ms`` after they were written, whatever their timestamps, and wherever they go."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.chains import sealed_of
 from support.nodes.embedded import Wire, create_topic, running_node

@@ -1,7 +1,5 @@
 """Data that was fetched from another node for a consumer."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Rollovers on a real node: exactly the acknowledged records can be read, even with concurrent clients."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

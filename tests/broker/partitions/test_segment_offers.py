@@ -1,7 +1,5 @@
 """Whether a node takes a partition's next segment."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 

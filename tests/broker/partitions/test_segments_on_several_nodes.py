@@ -1,7 +1,5 @@
 """A partition with segments on several nodes: where the next one opens, who keeps what, and where epochs end."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Rollovers that fall due together take turns, and a partition stops only when its turn has come."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 

@@ -1,7 +1,5 @@
 """Transactions that span segments: what the metadata keeps of them through compaction, restores and losses."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

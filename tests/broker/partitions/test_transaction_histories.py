@@ -3,8 +3,6 @@
 The model is the list of everything that was appended. It works out what is committed from the markers alone.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Balancing leaders after nodes join or leave: it takes few moves, ends up even, and then stops."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 from pathlib import Path

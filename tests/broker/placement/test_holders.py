@@ -1,7 +1,5 @@
 """Which nodes should hold a sealed segment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

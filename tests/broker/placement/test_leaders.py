@@ -1,7 +1,5 @@
 """Where a node's partitions go when it hands them over."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """A new or returning node gets coordinators only once running clients know it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -157,7 +157,7 @@ def test_no_step_costs_a_rack_or_moves_what_must_stay_and_the_followers_end_up_e
     for step in STEPS:
         before = [each.planned for each in partitions]
         run_to_end(getattr(loads, step)())
-        assert all(map(layout.keeps_racks, before, (each.planned for each in partitions)))
+        assert all(map(layout.keeps_racks, before, (each.planned for each in partitions), strict=False))
 
     assert (partitions[0].moves, partitions[1].planned[0]) == (False, partitions[1].present[0])
     counts = Counter(node_id for each in partitions for node_id in each.planned)

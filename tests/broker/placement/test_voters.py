@@ -1,7 +1,5 @@
 """Choosing the voters: an odd number, which survives as many failures as possible."""
 
-from __future__ import annotations
-
 from itertools import combinations, pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Browsing and searching a topic's records through ``/browse``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from pathlib import Path
@@ -31,7 +29,7 @@ from walrusmq.client.records import Record as ReadRecord
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.record_bytes import unpack
 
-Page = dict[str, Any]
+type Page = dict[str, Any]
 GZIP: Any = {"compression_type": "gzip"}
 
 

@@ -1,7 +1,5 @@
 """Each node keeps just the files of sealed segments that the cluster needs from it."""
 
-from __future__ import annotations
-
 import shutil
 import threading
 import time

@@ -1,7 +1,5 @@
 """A sector that can't be read."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """A partition's leader has its sealed segments copied and moved."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AsyncExitStack

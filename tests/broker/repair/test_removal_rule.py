@@ -1,7 +1,5 @@
 """The cases of a log that the metadata doesn't list for its node."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

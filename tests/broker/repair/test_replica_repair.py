@@ -1,7 +1,5 @@
 """A damaged replica of a sealed segment is mended from the others. Only what no node has is lost."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """When a leader acknowledges a replicated segment's batches. The test answers for the followers, nodes 2 and 3."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Requests about replicas that make no sense, or come from the wrong node, are refused and do no harm."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """An open segment drops a follower without a seal, and a stopping node gives up its segments."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

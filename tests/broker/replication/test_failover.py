@@ -1,7 +1,5 @@
 """A shared segment that has lost its leader: where it ends, who may say so, and when it waits instead."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Closing many segments on slow disks: nothing is begun twice, the urgent go first, and the log stays short."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The leader's file of an open segment loses bytes while the node runs."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from walrusmq.broker.replication.rejoins import FORGIVEN_S, Rejoins
 
 

@@ -1,7 +1,5 @@
 """A shared segment while its leader lives: who has to have a record, and what happens when a follower doesn't."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node founds a cluster from the snapshots and segments in a folder store."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from itertools import count

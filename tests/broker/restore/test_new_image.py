@@ -1,7 +1,5 @@
 """Where a restored chain ends, and which transactions are open there."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.broker.metadata.image import PartitionImage

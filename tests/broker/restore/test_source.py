@@ -1,7 +1,5 @@
 """A restore follows one line of descent, keeps the old settings, and brings back all that the store has."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

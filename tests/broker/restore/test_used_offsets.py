@@ -1,7 +1,5 @@
 """A restore from the store gives out no offset again, and leaves no gap that it can rule out."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.embedded_clusters import put

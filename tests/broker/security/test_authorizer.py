@@ -1,7 +1,5 @@
 """The authorizer's decisions, and the rules in the image."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

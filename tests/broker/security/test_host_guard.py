@@ -1,7 +1,5 @@
 """No other web site can read the HTTP port through a browser. The names here are only ever sent in a header."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.live_events import get

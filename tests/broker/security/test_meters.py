@@ -1,7 +1,5 @@
 """Which quota applies to a client, and how long it must pause."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.broker.metadata.quotas import DEFAULT, Entity, Quotas

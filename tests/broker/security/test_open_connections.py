@@ -1,7 +1,5 @@
 """Rights count wherever a node remembers something or takes a shortcut, and hide what a client may not know."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import AsyncIterator

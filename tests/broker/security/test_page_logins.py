@@ -1,7 +1,5 @@
 """The HTTP port of a node with logins."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

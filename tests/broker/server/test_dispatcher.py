@@ -1,7 +1,5 @@
 """Dispatching frames to handlers: the behaviour that all request types share."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

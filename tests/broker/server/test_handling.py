@@ -1,7 +1,5 @@
 """Errors in answers of every shape are counted."""
 
-from __future__ import annotations
-
 from walrusmq.broker.server.handling import count_errors
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.errors import ErrorCode

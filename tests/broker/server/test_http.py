@@ -1,7 +1,5 @@
 """The HTTP port: parsing, errors, and limits that keep any client from blocking it."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket
@@ -432,7 +430,7 @@ async def test_a_port_in_use_fails_the_start() -> None:
 async def test_a_stream_runs_until_the_client_disconnects() -> None:
     has_ended = asyncio.Event()
 
-    async def numbers() -> AsyncGenerator[bytes, None]:
+    async def numbers() -> AsyncGenerator[bytes]:
         try:
             for number in range(1_000_000):
                 yield b"%d\n" % number
@@ -464,7 +462,7 @@ async def test_a_stream_applies_backpressure_and_drops_a_stalled_client(monkeypa
     sent = 0
     has_ended = asyncio.Event()
 
-    async def flood() -> AsyncGenerator[bytes, None]:
+    async def flood() -> AsyncGenerator[bytes]:
         nonlocal sent
         try:
             while True:

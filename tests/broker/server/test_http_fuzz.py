@@ -1,7 +1,5 @@
 """Mutated and stretched requests: each gets a proper response, for little CPU time."""
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

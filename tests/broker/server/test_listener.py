@@ -1,7 +1,5 @@
 """The listener's limits and timeouts, as clients see them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

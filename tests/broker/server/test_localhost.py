@@ -1,7 +1,5 @@
 """``localhost`` stands for 127.0.0.1 and for ::1, and a node answers on both."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """A connection's login, over the wire: what gets in, what doesn't, and when a session ends."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -49,7 +47,7 @@ async def node(tmp_path):
 async def is_served(wire: Wire) -> bool:
     try:
         return bool((await wire.ask(METADATA, 12)).brokers)
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return False
 
 

@@ -1,7 +1,5 @@
 """The SASL mechanisms' messages: the examples of their RFCs, wrong ones, and random ones."""
 
-from __future__ import annotations
-
 import hmac
 import random
 from base64 import b64decode, b64encode

@@ -43,7 +43,7 @@ async def principal(node, context):
             await wire.ask(HELLO, 3)
             (connection,) = node.listener.connections
             return connection.principal
-    except (ssl.SSLError, ConnectionError, asyncio.IncompleteReadError):
+    except ssl.SSLError, ConnectionError, asyncio.IncompleteReadError:
         return None
 
 

@@ -75,7 +75,7 @@ def change(node, **rules):
 async def is_served(wire):
     try:
         return bool((await wire.ask(METADATA, 12)).brokers)
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return False
 
 

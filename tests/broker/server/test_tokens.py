@@ -1,7 +1,5 @@
 """Bearer tokens: which are accepted, where their keys come from, and how long their sessions last."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

@@ -1,7 +1,5 @@
 """The slow-request log and the sampled phases say where the time of a request went."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The settings of the authorizer."""
 
-from __future__ import annotations
-
 from logging import INFO
 
 import pytest

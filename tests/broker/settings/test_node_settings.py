@@ -1,7 +1,5 @@
 """Node settings: flags, variables and files follow the same rules, and invalid values get a clear message."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

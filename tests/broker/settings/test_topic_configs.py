@@ -1,7 +1,5 @@
 """Topic configs: Kafka's ranges, and how they turn into a log's settings."""
 
-from __future__ import annotations
-
 import dataclasses
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """Codec settings whose library may not be installed."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Kafka's settings that do nothing here are accepted and shown, unless that would break a promise about data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

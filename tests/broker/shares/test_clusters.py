@@ -1,7 +1,5 @@
 """Share sessions on three nodes, directly and through the gateway."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
@@ -47,7 +45,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 pytestmark = pytest.mark.medium
 
 OK = ErrorCode.NONE
-Nodes = Sequence[Node]
+type Nodes = Sequence[Node]
 ALL = (0, 1, 2)
 
 

@@ -1,7 +1,5 @@
 """What one write of dead letters puts into their topic, and what it refuses."""
 
-from __future__ import annotations
-
 import pytest
 from support.nodes.embedded import Wire, batch_of, create_topic, running_node
 from support.segments.segment_stores import read_all

@@ -1,7 +1,5 @@
 """Share sessions on one node: who gets which records, and what is stored."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

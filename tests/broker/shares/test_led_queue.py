@@ -1,7 +1,5 @@
 """A queue on a real partition, in virtual time. The test plays the group's coordinator and the dead-letter topic."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

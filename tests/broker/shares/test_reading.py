@@ -1,7 +1,5 @@
 """Which batches a share fetch reads, from the open segment and from one that another node holds."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

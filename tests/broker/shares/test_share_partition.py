@@ -1,7 +1,5 @@
 """The decisions of a share partition, alone and against a model that keeps an entry for each record."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """A stopping node moves its partitions only if a majority stays, and the others say what they miss."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """With ``drain.on.stop.ms``, a node moves its partitions away, and stays for as long as the cluster needs it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """After a clean stop, the object store has all that was acknowledged, or the node and the check say what it lacks."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A node that stops hands its busy groups to another coordinator first."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

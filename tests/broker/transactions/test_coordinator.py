@@ -1,7 +1,5 @@
 """The transaction coordinator of one node, over the wire, in both protocols."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import errno

@@ -1,7 +1,5 @@
 """Transactions whose partition of ``__transaction_state`` changes its leader."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """When markers count as written, and when they are resent. Partitions and other nodes are stand-ins."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """What a coordinator remembers of its transactional ids, and which it forgets when they are idle or too many."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

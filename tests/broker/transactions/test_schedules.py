@@ -1,7 +1,5 @@
 """Seeded schedules of the transaction coordinator. They find no anomaly, and they find each planted mistake."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """The waits, deadlines and memory of one transactional id, in virtual time."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import Any
 

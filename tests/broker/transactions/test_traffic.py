@@ -1,7 +1,5 @@
 """Tickets and markers between nodes: while segments rotate, across failovers, and after a coordinator's loss."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

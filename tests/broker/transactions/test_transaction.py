@@ -1,7 +1,5 @@
 """The rules that change the state of a transactional id."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.broker.coordination.records import UnknownRecord

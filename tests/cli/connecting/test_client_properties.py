@@ -1,7 +1,5 @@
 """Reading a client.properties, as Java and librdkafka write it and as people save it."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.cli.connecting.client_properties import read_client_properties

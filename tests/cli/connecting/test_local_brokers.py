@@ -1,7 +1,5 @@
 """Commands discover the local cluster automatically."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

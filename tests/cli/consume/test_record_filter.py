@@ -1,7 +1,5 @@
 """``consume --key`` takes a key as it is printed."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A command commits only the records that it has written out, however it ends."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

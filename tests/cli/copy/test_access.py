@@ -1,7 +1,5 @@
 """``copy`` says what ACLs may hide from it, and copies or counts access rules, quotas and users."""
 
-from __future__ import annotations
-
 import pytest
 from support.processes.copying import SMALL
 

@@ -1,7 +1,5 @@
 """``walrusmq copy --renumber``: each record arrives once, and each group goes on at the same record."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil
@@ -35,7 +33,7 @@ from walrusmq.cli.copy.waypoints import Waypoint
 from walrusmq.client import Acl, TopicPartition
 from walrusmq.testing import Broker
 
-Copy = Callable[..., tuple[int, str]]
+type Copy = Callable[..., tuple[int, str]]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """``walrusmq copy`` in random histories: whenever it exits with 0, records and groups' positions are equal."""
 
-from __future__ import annotations
-
 import random
 from contextlib import ExitStack
 from typing import Any

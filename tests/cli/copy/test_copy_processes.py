@@ -1,7 +1,5 @@
 """``walrusmq copy`` as a process that gets signals, and with Apache Kafka on one side."""
 
-from __future__ import annotations
-
 import random
 import signal
 import time

@@ -1,7 +1,5 @@
 """``copy --follow`` keeps mirrors up to date, says what holds it up, and lets no topic stop another."""
 
-from __future__ import annotations
-
 import pytest
 from support.processes.copying import assert_same_offsets, bounds, commit, committed, delete_records
 from support.waiting import eventually

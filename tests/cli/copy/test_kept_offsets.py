@@ -1,7 +1,5 @@
 """``walrusmq copy --keep-offsets``: each record gets its offset on the source, or the command fails."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable
@@ -35,7 +33,7 @@ from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.medium
 
-Copy = Callable[..., tuple[int, str]]
+type Copy = Callable[..., tuple[int, str]]
 LONGEST = 2**31 - 1
 
 

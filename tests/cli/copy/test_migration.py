@@ -1,7 +1,5 @@
 """Three services move from Apache Kafka to three nodes under load, one at a time, and then back."""
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Services move one at a time: ``copy --check`` says when, ``--promote`` opens a topic, and there is a way back."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -3,8 +3,6 @@
 The demo's tests are here too. They take the same ports, and the tests of one file never run at the same time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

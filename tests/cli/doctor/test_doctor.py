@@ -1,7 +1,5 @@
 """``walrusmq doctor`` and ``walrusmq bench``."""
 
-from __future__ import annotations
-
 import json
 import re
 

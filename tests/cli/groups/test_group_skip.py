@@ -1,7 +1,5 @@
 """``walrusmq groups skip``. Stock consumers meet it in ``interop/test_bad_record.py``."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

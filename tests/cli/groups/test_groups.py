@@ -1,7 +1,5 @@
 """``walrusmq groups``, and the queue commands that build on groups."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What a recorded session of Kafka's console tools can't show: older spellings, refusals, logins, signals, waiting."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import subprocess

@@ -5,8 +5,6 @@ To record the session again, after you have added lines or changed a broker's an
     RECORD_SESSION=1 ./run-tests -n 0 -m soak tests/cli/kafka_tools/test_kafka_tool_session.py -k recorded
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

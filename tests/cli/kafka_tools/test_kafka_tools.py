@@ -1,7 +1,5 @@
 """The image's stand-ins for Kafka's tools."""
 
-from __future__ import annotations
-
 import pytest
 from support.processes.broker_process import free_port
 

@@ -1,7 +1,5 @@
 """Commands on a topic while the leader of one of its partitions is dead."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """``walrusmq node drain`` while the other nodes refuse to take over."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

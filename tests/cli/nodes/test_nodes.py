@@ -1,7 +1,5 @@
 """``walrusmq nodes`` and ``walrusmq node``: their output and their errors."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

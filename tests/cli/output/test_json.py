@@ -1,7 +1,5 @@
 """Every command takes ``--json``, and then prints nothing else on standard output."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The commands that the command line suggests reach its cluster, and its data reaches a pipe exactly."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Finds every command that the source prints, and parses it as the command line would."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

@@ -1,7 +1,5 @@
 """What a terminal and a pipe are sent, and commands whose standard output is closed or can't be written."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

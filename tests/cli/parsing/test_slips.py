@@ -1,7 +1,5 @@
 """Commands that change something say what they really did, and to which cluster."""
 
-from __future__ import annotations
-
 import pytest
 from support.wire.group_members import join_request
 from support.wire.raw_client import RawClient

@@ -1,7 +1,5 @@
 """``walrusmq pod`` without Kubernetes. tests/kubernetes/ runs it in real pods."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

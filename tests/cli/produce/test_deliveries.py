@@ -1,7 +1,5 @@
 """``produce`` says what it sent and what it didn't, however it ends."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

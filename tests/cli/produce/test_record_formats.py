@@ -1,7 +1,5 @@
 """``produce`` reads the files that people have, or names what is wrong with them."""
 
-from __future__ import annotations
-
 import bz2
 import csv
 import gzip

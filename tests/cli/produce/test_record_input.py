@@ -1,7 +1,5 @@
 """Lines and dumps become records, or an error that names the cause."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """``walrusmq produce`` and ``walrusmq consume``, against a broker."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -26,7 +24,7 @@ from walrusmq.client import Admin as AsyncAdmin
 from walrusmq.client import Record
 from walrusmq.testing import Broker
 
-Run = Callable[..., bytes]
+type Run = Callable[..., bytes]
 
 
 @pytest.fixture

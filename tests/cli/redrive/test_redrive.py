@@ -1,7 +1,5 @@
 """``walrusmq redrive``, with the dead letters of `Consumer.process` and of share groups."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

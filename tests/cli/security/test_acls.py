@@ -1,7 +1,5 @@
 """``walrusmq acls``, against a broker."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex
@@ -17,7 +15,7 @@ from walrusmq.blocking import Admin
 from walrusmq.cli import main
 from walrusmq.testing import Broker
 
-Run = Callable[[str], tuple[int, str]]
+type Run = Callable[[str], tuple[int, str]]
 
 
 @pytest.fixture(scope="module")

@@ -1,7 +1,5 @@
 """``walrusmq users``, and how all commands log in."""
 
-from __future__ import annotations
-
 import io
 import json
 import threading

@@ -1,7 +1,5 @@
 """What a service's start script sets up for Kafka either counts, or stops the start."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Log lines: one record, one line, key=value."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shlex

@@ -1,7 +1,5 @@
 """The ready file is written atomically, and removed when its own node stops."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from pathlib import Path

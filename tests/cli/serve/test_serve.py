@@ -1,7 +1,5 @@
 """``walrusmq serve`` as a process: its output, its files and its exit codes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

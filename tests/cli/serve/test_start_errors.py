@@ -1,7 +1,5 @@
 """The messages that explain a failed start."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """``walrusmq dump`` on the files that a node wrote, intact and damaged."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """``walrusmq topics``, against a broker."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A listing of groups or transactions is whole, fails, or says what it lacks."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

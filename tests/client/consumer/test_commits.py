@@ -1,7 +1,5 @@
 """A commit covers only what was handled, however the program ends. It goes to the right topic, and never back."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

@@ -1,7 +1,5 @@
 """When a member commits, what it retries, and how it resolves a partition in doubt. All waits are in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

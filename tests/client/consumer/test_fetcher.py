@@ -1,7 +1,5 @@
 """A consumer follows topics that are deleted and created again, and says what it can't read."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 

@@ -1,7 +1,5 @@
 """Which batches a position hides, and which offsets it reports around them."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.client import TopicPartition, Unreadable

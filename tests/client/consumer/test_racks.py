@@ -1,7 +1,5 @@
 """A consumer with a rack follows the brokers' referrals, and returns to the leader if its replica fails."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

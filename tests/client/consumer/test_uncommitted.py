@@ -15,7 +15,7 @@ STATES = [
 def ranges_of(offsets):
     starts = sorted(each for each in offsets if each - 1 not in offsets)
     stops = sorted(each + 1 for each in offsets if each + 1 not in offsets)
-    return tuple(map(range, starts, stops))
+    return tuple(map(range, starts, stops, strict=False))
 
 
 def test_a_seek_forward_skips_the_offsets_between_and_a_seek_back_cancels_later_skips():

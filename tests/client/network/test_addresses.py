@@ -1,7 +1,5 @@
 """Broker addresses in the forms that people and tools write."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

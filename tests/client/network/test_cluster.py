@@ -1,7 +1,5 @@
 """Looking up topics: only those who ask for it create one, and each caller gets its own errors."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Each common connection failure has its own error, which says what to do."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

@@ -1,7 +1,5 @@
 """The clients' logins: against Apache Kafka, and renewed against WalrusMQ."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import ssl

@@ -1,7 +1,5 @@
 """A producer's batches keep the order of their records."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from typing import NamedTuple

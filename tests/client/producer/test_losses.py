@@ -1,7 +1,5 @@
 """Each record that a producer accepts is delivered, or ends as an error that somebody sees. A bad one fails alone."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """A producer follows topics that are deleted and created again, and one partition's trouble holds up no other."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """When a producer sends, retries and gives up, and what it makes of each response. All waits are in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -6,8 +6,6 @@ are fenced, and nodes are killed. Whatever happens, each input and each payment 
 A second kind of history seeks anywhere, also back over committed records, and compares the consumer with a model.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

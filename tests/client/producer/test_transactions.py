@@ -1,7 +1,5 @@
 """Transactions in both protocols. With ``-m soak``, Apache Kafka must give the same results."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -5,7 +5,7 @@ from dataclasses import InitVar, dataclass, field, make_dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum
-from typing import Any, Optional
+from typing import Any
 from uuid import UUID
 
 import pydantic
@@ -45,7 +45,7 @@ class Order:
     lines: list[Line]
     by_shelf: dict[int, Line]
     tags: set[str]
-    gift: Optional["Line"]
+    gift: Line | None
     coupon: int | None = None
 
 
@@ -240,7 +240,7 @@ def test_a_value_that_does_not_fit_its_annotation_is_refused(hint, value, compla
 
 @dataclass
 class Tree:
-    children: "list[Tree]" = field(default_factory=list)
+    children: list[Tree] = field(default_factory=list)
     size: int = field(init=False, default=0)
 
 
@@ -255,12 +255,12 @@ def test_a_class_may_refer_to_itself_but_a_value_may_not():
 
 @dataclass
 class Left:
-    inner: "Left | Right"
+    inner: Left | Right
 
 
 @dataclass
 class Right:
-    inner: "Left | Right"
+    inner: Left | Right
 
 
 def test_nested_unions_cannot_take_forever(monkeypatch):

@@ -1,7 +1,5 @@
 """The share consumer and the admin client's calls for share groups. These tests also pass with Apache Kafka."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import signal

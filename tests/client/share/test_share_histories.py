@@ -8,8 +8,6 @@ Handlers raise anything, and `process` is stopped, closed, and cancelled at any 
   is cancelled, and nodes are killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """No job is given up in silence, or for another's fault."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Even with "latest", a new share group gets all that is sent after `ShareConsumer.start`, while leaders change."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

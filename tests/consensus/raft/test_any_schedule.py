@@ -1,7 +1,5 @@
 """A group agrees under any faults. When they end, it makes progress again and has every committed command."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -86,7 +84,7 @@ class Schedule:
                     world.compact(node_id, detail)
                 case "transfer":
                     core.transfer_leadership(detail, world.now_s)
-        except (ChangeRefused, NotLeader, TooMuchUncommitted):
+        except ChangeRefused, NotLeader, TooMuchUncommitted:
             return
 
     def recover(self) -> None:

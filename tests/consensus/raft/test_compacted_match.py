@@ -1,7 +1,5 @@
 """A follower that lags behind its leader's compaction point."""
 
-from __future__ import annotations
-
 from random import Random
 
 from walrusmq.consensus.raft.config import RaftConfig

@@ -1,7 +1,5 @@
 """A group of one that grows and shrinks: which term it uses after a crash."""
 
-from __future__ import annotations
-
 from random import Random
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry

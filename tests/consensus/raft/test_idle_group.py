@@ -1,7 +1,5 @@
 """An idle group sends few heartbeats, and notices a silent leader as soon as a busy one does."""
 
-from __future__ import annotations
-
 from random import Random
 from statistics import mean
 

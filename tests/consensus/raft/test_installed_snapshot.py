@@ -1,7 +1,5 @@
 """How a follower acknowledges a snapshot that it has just received."""
 
-from __future__ import annotations
-
 from random import Random
 
 from walrusmq.consensus.raft.config import RaftConfig

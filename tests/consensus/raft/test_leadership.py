@@ -1,7 +1,5 @@
 """What a leader commits, confirms and sends after single responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

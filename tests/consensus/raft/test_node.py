@@ -1,7 +1,5 @@
 """How a voter, a candidate and a follower treat single messages, especially late and stray ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The leader's view of a member's progress, under any sequence of responses."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

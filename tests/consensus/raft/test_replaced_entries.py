@@ -1,7 +1,5 @@
 """A follower receives entries from two leaders before its next Ready."""
 
-from __future__ import annotations
-
 from random import Random
 
 from walrusmq.consensus.entry import Entry

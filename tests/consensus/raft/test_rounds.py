@@ -1,7 +1,5 @@
 """The leader's heartbeat rounds."""
 
-from __future__ import annotations
-
 from walrusmq.consensus.raft.rounds import MAX_REMEMBERED_ROUNDS, Rounds
 
 

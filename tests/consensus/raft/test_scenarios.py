@@ -11,8 +11,6 @@ An entry is written index.term:content. `RAFT_STORIES=rewrite` regenerates the e
 commit. The methods of `Story` document the commands, and the engine is tests/support/consensus/raft_world.py.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 from collections.abc import Callable, Iterator

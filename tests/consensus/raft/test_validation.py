@@ -1,7 +1,5 @@
 """Messages that would corrupt the log are detected from their content alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, MAX_COMMAND_BYTES, Entry

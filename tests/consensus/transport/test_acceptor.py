@@ -1,7 +1,5 @@
 """Unknown peers, stray traffic and floods on ``internal.listen`` use few resources and few log lines."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """While the secret or TLS changes, nodes in neighbouring stages connect, and all others are refused."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

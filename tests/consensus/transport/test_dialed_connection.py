@@ -1,7 +1,5 @@
 """Batches on a stream connection: whatever happens, their sender hears of each request exactly once."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Matching responses to their requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq.consensus.transport.errors import TooMuchOutstanding

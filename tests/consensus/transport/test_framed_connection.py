@@ -1,7 +1,5 @@
 """How a connection between nodes behaves when it is closed."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Reassembling frames from untrusted bytes that arrive in arbitrary chunks."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

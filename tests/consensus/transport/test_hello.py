@@ -1,7 +1,5 @@
 """The hello handshake: which peers are accepted, and which errors the others get."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest
@@ -329,7 +327,7 @@ def test_random_bytes_never_get_past_a_dialer(frames: list[bytes]) -> None:
     for frame in frames:
         try:
             asks.received(memoryview(frame))
-        except (MalformedMessage, HelloRefused):
+        except MalformedMessage, HelloRefused:
             break
     assert asks.peer is None
 

@@ -1,7 +1,5 @@
 """When a silent connection is pinged and when it is dropped, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

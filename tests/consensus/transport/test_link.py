@@ -1,7 +1,5 @@
 """Peers that come, go, restart, move, and stop answering."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import logging

@@ -1,7 +1,5 @@
 """A connection's bounded queue of outgoing messages."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Every type of Raft message round-trips through the wire format."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Nodes that must not connect to each other, and nodes that ask to join."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

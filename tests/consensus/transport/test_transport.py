@@ -1,7 +1,5 @@
 """Two and three nodes on real sockets: delivery, failures and recovery."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import socket

@@ -1,7 +1,5 @@
 """Measures the table's cells in the background. Several run at a time, because the programs mostly wait."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import TracebackType

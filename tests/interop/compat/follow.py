@@ -4,8 +4,6 @@ A *cursor* is ``TOPIC:OFFSET:ISOLATION``. Each gets a consumer of partition 0, w
 each record, with the value in hex. A client that can tell its position also prints ``CURSOR at POSITION``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

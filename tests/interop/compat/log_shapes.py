@@ -3,8 +3,6 @@
 Each function of `SHAPES` builds one, and notes in the `Log` what its readers must get.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ chooses that group protocol, and ``commits`` makes the clients use the group's o
 With ``rack``, a consumer is in the rack ``b``, and reads only committed records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

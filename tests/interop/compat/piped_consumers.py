@@ -1,7 +1,5 @@
 """Runs the consumers of ``rotation.py``'s pipes, with their libraries' defaults, for tests that repair their groups."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Builds and runs the scenario programs, one for each client."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

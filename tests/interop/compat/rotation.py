@@ -4,8 +4,6 @@ A client's *pipe* is a program that only produces its input, or prints what it c
 ``PROGRAM BOOTSTRAP produce|consume TOPIC CLIENT``. All the judging is done here, in the same way for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ The exit status is 0 for a pass, 1 if the broker lacks something, and 3 if the c
 stdout gives the details. When ``admin`` passes, it prints the names of the calls.
 """
 
-from __future__ import annotations
-
 import queue
 import sys
 import time

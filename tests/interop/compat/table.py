@@ -5,8 +5,6 @@ exit status is 1 if any result is worse than the page says. ``--write`` updates 
 keeps its old row. The column *rotation* has three nodes of its own, and needs an idle machine: pauses count here.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys
@@ -41,7 +39,7 @@ class Row:
             self.remarks[feature] = outcome.remark
 
 
-Table = dict[str, Row]
+type Table = dict[str, Row]
 
 
 def cells(line: str) -> list[str]:

@@ -1,7 +1,5 @@
 """The scenarios with aiokafka. Synchronous code drives its event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from typing import Any
@@ -63,7 +61,7 @@ class AioMember(Member):
     def commit(self) -> None:
         try:
             wait(self._consumer.commit())
-        except (CommitFailedError, IllegalStateError):
+        except CommitFailedError, IllegalStateError:
             return  # the commit ran into a rebalance, so uncommitted records will be redelivered
 
     def close(self) -> None:

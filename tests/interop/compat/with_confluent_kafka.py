@@ -1,7 +1,5 @@
 """The scenarios with confluent-kafka (librdkafka)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The scenarios with kafka-python."""
 
-from __future__ import annotations
-
 import queue
 import threading
 import uuid
@@ -45,7 +43,7 @@ def recorded(found: dict[TopicPartition, list[Any]]) -> list[Record]:
 def commit(consumer: KafkaConsumer) -> None:
     try:
         consumer.commit()
-    except (CommitFailedError, RebalanceInProgressError):
+    except CommitFailedError, RebalanceInProgressError:
         return  # the commit ran into a rebalance, so uncommitted records will be redelivered
 
 

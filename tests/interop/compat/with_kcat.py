@@ -1,7 +1,5 @@
 """The scenarios with kcat."""
 
-from __future__ import annotations
-
 import queue
 import re
 import shutil

@@ -26,7 +26,7 @@ from walrusmq.protocol.records.batch import (
 from walrusmq.protocol.records.compression import Codec, compress
 from walrusmq.protocol.records.header import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL
 
-Forge = Callable[..., bytes]
+type Forge = Callable[..., bytes]
 T0 = 1_700_000_000_000
 NAMED_ERRORS = (CorruptMessage, InvalidRecord, MessageTooLarge, UnsupportedCompressionType)
 

@@ -27,7 +27,7 @@ from walrusmq.protocol.records.header import (
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.varints import varint
 
-Forge = Callable[..., bytes]
+type Forge = Callable[..., bytes]
 T0 = 1_700_000_000_000
 TWO = b"\x0e\x00\x00\x00\x01\x02x\x00\x0e\x00\x02\x02\x01\x02y\x00"
 

@@ -10,8 +10,8 @@ from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.header import check_batch
 from walrusmq.protocol.records.legacy import entry_magics, refusal
 
-Forge = Callable[..., bytes]
-Old = Callable[[int], bytes]
+type Forge = Callable[..., bytes]
+type Old = Callable[[int], bytes]
 
 INVALID, CORRUPT = ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE
 

@@ -1,7 +1,5 @@
 """Markers have a short cut for encoding and reading. It must agree with the general code."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Walking over encoded records: the results, the errors and the resource limits."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable
 from contextlib import suppress
@@ -24,7 +22,7 @@ from walrusmq.protocol.records.record_bytes import (
 )
 from walrusmq.protocol.records.varints import varint
 
-Forge = Callable[..., bytes]
+type Forge = Callable[..., bytes]
 
 T0 = 1_700_000_000_000
 TIMES = st.integers(0, 50) | st.integers(-(2**63) + 1, 2**63 - 1)

@@ -16,7 +16,7 @@ from walrusmq.protocol.records.scan import (
 )
 
 T0 = 1_700_000_000_000
-Scan = Callable[[Callable[[int, int], bytes], int, int], Iterator[tuple[int, BatchHeader]]]
+type Scan = Callable[[Callable[[int, int], bytes], int, int], Iterator[tuple[int, BatchHeader]]]
 both_scans = pytest.mark.parametrize("scan", [scan_headers, scan_verified])
 
 

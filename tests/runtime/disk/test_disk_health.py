@@ -1,7 +1,5 @@
 """When a disk counts as sick. The tests take the looks themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncIterator

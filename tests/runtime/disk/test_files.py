@@ -1,7 +1,5 @@
 """The real disk, call by call."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

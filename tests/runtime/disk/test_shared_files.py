@@ -1,7 +1,5 @@
 """On Windows, a file is refused while another process reads, renames or removes it. Other systems imitate that here."""
 
-from __future__ import annotations
-
 import builtins
 import errno
 import io

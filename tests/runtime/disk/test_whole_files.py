@@ -1,7 +1,5 @@
 """Atomic file writes, which the hard state and snapshots are built on."""
 
-from __future__ import annotations
-
 import errno
 import os
 

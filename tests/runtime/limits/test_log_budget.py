@@ -1,7 +1,5 @@
 """Rate limiting of log lines."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """The process-wide settings of ``serve``. They can't be undone, so the tests use subprocesses."""
 
-from __future__ import annotations
-
 import platform
 import resource
 import subprocess

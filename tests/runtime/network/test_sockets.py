@@ -1,7 +1,5 @@
 """Finding an address that other nodes can reach, and tuning local sockets."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """What went wrong only on macOS or Windows. `.ci/profile` runs these tests with those systems imitated."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import io

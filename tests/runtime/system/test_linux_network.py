@@ -1,7 +1,5 @@
 """Finding a connection in Linux's table of sockets."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Only the runtime knows the system. Windows' rules for files can be tried on Linux."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import re

@@ -1,7 +1,5 @@
 """The commands that we print are safe to paste into real shells."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

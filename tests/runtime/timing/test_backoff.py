@@ -1,7 +1,5 @@
 """The pauses between retries."""
 
-from __future__ import annotations
-
 from random import Random
 
 from walrusmq.runtime.timing.backoff import Backoff, doubling_pauses_s

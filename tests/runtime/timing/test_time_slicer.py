@@ -1,7 +1,5 @@
 """Long-running work yields, and only one slice of it runs per event loop iteration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator
 from itertools import count

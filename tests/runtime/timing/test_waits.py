@@ -1,7 +1,5 @@
 """Deadlines for waiting requests, and the one timer that all groups share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The background threads for file work."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """Periodic work survives its failures, and concurrent callers share one run of the same work."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from unittest.mock import patch

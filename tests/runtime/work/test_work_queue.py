@@ -1,7 +1,5 @@
 """Items are worked through a few at a time, and retried. Pauses are measured in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """A follower's replica of an open segment: what it takes, what it acknowledges, and what it admits after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A partition's append queue. Whatever a batch waits for, it keeps its place and is never lost or stuck."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """Random events while threads check, unpack and write batches, with crashes. A seed replays its history exactly."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Changes to a partition's chain of sealed segments, and the removal of their files."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

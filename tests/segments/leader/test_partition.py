@@ -1,7 +1,5 @@
 """Appends to a partition: what they write, refuse and report."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from pathlib import Path

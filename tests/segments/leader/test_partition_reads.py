@@ -1,7 +1,5 @@
 """Reads over a partition's chain: at every offset, of every size."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """How a batch is checked and converted before it is appended."""
 
-from __future__ import annotations
-
 import random
 import struct
 import sys

@@ -1,7 +1,5 @@
 """When a segment is full, and what happens if nothing seals it."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

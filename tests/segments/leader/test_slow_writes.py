@@ -1,7 +1,5 @@
 """When disk writes stall, they move to a thread. Appends stay atomic."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

@@ -1,7 +1,5 @@
 """Transactional batches need tickets, and markers end each transaction once, however late either of them comes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable

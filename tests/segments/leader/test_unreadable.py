@@ -1,7 +1,5 @@
 """Batches that no client can read: how they are detected and skipped."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checkpoints and the clean shutdown file are either read back intact or ignored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Logs that are damaged in the middle. The intact batches on both sides are kept."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The list of the files that the next start must find."""
 
-from __future__ import annotations
-
 import pytest
 from support.consensus.journal import fail, heal
 from support.disks.lossy_disk import LossyDisk

@@ -1,7 +1,5 @@
 """The pool limits the number of open files, and pinned files stay open."""
 
-from __future__ import annotations
-
 import gc
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A segment's index files round-trip, and any damage to them is detected."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

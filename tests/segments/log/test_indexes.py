@@ -1,7 +1,5 @@
 """The sparse offset index against a plain list of batches."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

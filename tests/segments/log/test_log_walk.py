@@ -1,7 +1,5 @@
 """Walking a log's batch headers, with valid logs and with garbage."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The folder of a partition: its name, its files' names, and what may be removed from it."""
 
-from __future__ import annotations
-
 from itertools import product
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """A segment's producer state file, and how it is rebuilt from earlier segments."""
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

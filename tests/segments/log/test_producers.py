@@ -1,7 +1,5 @@
 """Idempotent producers: the verdicts that Kafka 4.4 gave on the wire, and a model of them under random traffic."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

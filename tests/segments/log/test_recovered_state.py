@@ -1,7 +1,5 @@
 """What recovery finds follows from the intact batches alone, whichever files are left to help it."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 from random import Random
 

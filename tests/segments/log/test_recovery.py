@@ -1,7 +1,5 @@
 """Recovery after a crash or a clean stop, with damage to any file in a partition's folder."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """The boundaries of the rules by which recovery tells a torn write from a loss, on logs that are built byte by byte."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

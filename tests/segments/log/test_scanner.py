@@ -1,7 +1,5 @@
 """The scanner finds a flipped bit in any byte, and accepts the irregular logs that releases have written."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

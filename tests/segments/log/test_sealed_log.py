@@ -1,7 +1,5 @@
 """Sealed segments whose files don't match their metadata."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """A new segment's first files share the journal's sync, and no power loss takes away a producer state."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from contextlib import suppress
@@ -90,7 +88,7 @@ async def test_a_power_loss_at_any_step_keeps_each_promised_producer_state(tmp_p
         story.disk.power_off(after_calls=cut_at)
         try:
             await tell(story)
-        except (OSError, KafkaError, AssertionError):
+        except OSError, KafkaError, AssertionError:
             if not story.disk.is_off:
                 raise
         has_ended = not story.disk.is_off

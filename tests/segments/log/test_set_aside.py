@@ -1,7 +1,5 @@
 """Bytes that were set aside survive a power loss, since the log no longer has them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Small files are written atomically."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

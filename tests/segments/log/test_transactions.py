@@ -1,7 +1,5 @@
 """The state of a log's transactions, and their producers', without files."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """No reader gets a damaged byte, whichever byte it is, and verification never holds the event loop for long."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import product
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a read_committed consumer gets from a partition, also when its files are lost or damaged."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator
 from pathlib import Path

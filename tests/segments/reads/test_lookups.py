@@ -1,7 +1,5 @@
 """Timestamp lookups in batches that can't be unpacked, or whose header lies."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import tracemalloc

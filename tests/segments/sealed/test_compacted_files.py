@@ -1,7 +1,5 @@
 """Compaction, merges, salvage and gathering rewrite a chain's files. A model says what consumers must then read."""
 
-from __future__ import annotations
-
 import errno
 from itertools import count, pairwise
 from random import Random

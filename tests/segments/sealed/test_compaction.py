@@ -1,7 +1,5 @@
 """Batch compaction, checked against a simple model."""
 
-from __future__ import annotations
-
 import inspect
 import random
 from collections import Counter

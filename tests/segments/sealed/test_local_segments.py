@@ -1,7 +1,5 @@
 """Sealed segments that a node reads for the leader of their partition."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which segments are merged, and what the merged segment's metadata says."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """A replica of a sealed log is completed from another, whatever is wrong with either."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The commit thread by itself: what it syncs, in which order, and how it stops."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

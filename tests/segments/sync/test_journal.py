@@ -1,7 +1,5 @@
 """The journal of a store: when it is used, its limits, its failures, and what a replay must leave alone."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -4,8 +4,6 @@ Nothing that was acknowledged may be lost, and no replay may touch a file that w
 shows that each sync is needed for that.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress
@@ -135,7 +133,7 @@ class Story(Journaled):
         self.disk.power_off(after_calls=cut_at)
         try:
             await self.tell()
-        except (OSError, KafkaError, AssertionError, IndexError):
+        except OSError, KafkaError, AssertionError, IndexError:
             if not self.disk.is_off:
                 raise
         has_ended = not self.disk.is_off

@@ -1,7 +1,5 @@
 """The person who runs the cluster: creates topics, drains nodes, adds and removes them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Each day brings the same amount of data, and takes as much away. So once the fir
 `Usage` counts may grow. ``PYTHONPATH=tests python -m simulation.brokers.ageing WEEKS`` prints each week's counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

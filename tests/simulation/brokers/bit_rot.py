@@ -3,8 +3,6 @@
 These seeds lose no other disk, so every record must survive, and no consumer may get a byte that wasn't written.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING

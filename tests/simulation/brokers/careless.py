@@ -3,8 +3,6 @@
 Segments rotate, a node is drained, and another joins, so that leaders are balanced. No client may notice any of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

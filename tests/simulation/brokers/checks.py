@@ -6,8 +6,6 @@ the guarantees no longer cover it. A *holder* is a node that the metadata (the *
 Nothing here looks inside a node's parts, so those can be rebuilt without touching the checks.
 """
 
-from __future__ import annotations
-
 import re
 import traceback
 from collections.abc import Callable, Iterable

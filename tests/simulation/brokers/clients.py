@@ -1,7 +1,5 @@
 """Producers, consumers and a group that commits offsets. They pass every response on to the checks."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The turmoil of a crowded seed: hundreds of busy partitions on slow disks, and one node that fails and stays away."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ With replication, only one machine (the *victim*) is damaged, so every record mu
 get lost. Then only losses that the node can detect are injected, and it must not give any offset out again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

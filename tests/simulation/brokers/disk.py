@@ -1,7 +1,5 @@
 """A machine's disk, in memory. A power cut keeps or loses each unsynced sector, and each change of a folder."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator
@@ -50,7 +48,7 @@ class Folder:
         self.stable: dict[str, File | Folder] = {}
 
 
-Change = list[tuple[Folder, str, File | Folder | None]]
+type Change = list[tuple[Folder, str, File | Folder | None]]
 """The folder entries that one call has set or removed. A power cut keeps all of them or none."""
 
 

@@ -1,7 +1,5 @@
 """The random faults of a seed. Each ends by itself, and no more disks are lost than replication can tolerate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

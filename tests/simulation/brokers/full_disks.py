@@ -1,7 +1,5 @@
 """All disks fill up together, as equal disks with three replicas do. Deleting a topic or its records must free them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -4,8 +4,6 @@ After each event the cluster gets time to settle. The checks then judge where th
 They use none of the broker's own placement code.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

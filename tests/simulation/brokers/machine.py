@@ -1,7 +1,5 @@
 """A machine: its clocks, its disk, and the process that runs on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

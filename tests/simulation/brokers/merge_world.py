@@ -3,8 +3,6 @@
 The seed draws a *plot*: a short sequence of such actions. After each, a consumer reads the whole partition.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from itertools import pairwise

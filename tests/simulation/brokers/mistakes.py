@@ -1,7 +1,5 @@
 """Mistakes that are planted in the broker's own code, each with the scenario and the check that must catch it."""
 
-from __future__ import annotations
-
 import inspect
 import textwrap
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 A model of a few lines says when the manual promises a quorum. It uses none of the broker's rules.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """All machines pause together, as when a laptop sleeps. Nothing has failed, so no node may be declared dead."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from simulation.events import US_PER_MS, US_PER_S

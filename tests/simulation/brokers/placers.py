@@ -1,7 +1,5 @@
 """Producers of placed batches, which name their offsets and have gaps, as ``copy`` sends them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from simulation.brokers.checks import KEEPS_OFFSET, NO_SURPRISE

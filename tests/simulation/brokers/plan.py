@@ -1,7 +1,5 @@
 """The parameters that a seed determines before the run: the cluster, its topics, and the frequency of faults."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """A process: an asyncio event loop in virtual time, with a clock of its own. It can be frozen or killed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Admin clients that never forget a leader or coordinator. They keep asking while those move, and check each answer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any

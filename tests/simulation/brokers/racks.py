@@ -1,7 +1,5 @@
 """Readers that name their rack, follow each referral at once, and stay on their replica until it sends them away."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """What has become of each record: which disks have had it, and what clients were told about it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -10,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from simulation.brokers.machine import Machine
 
-Where = tuple[str, int]
+type Where = tuple[str, int]
 """A topic's name and a partition."""
 
 MARK = re.compile(rb"<record (\d+)>")

@@ -1,7 +1,5 @@
 """Clients that register, delete and look up schemas at any node, and the checks on what they are told."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from itertools import count
@@ -79,7 +77,7 @@ async def _exchange(host: str, request: bytes, timeout_s: float) -> tuple[int, A
                 transport.abort()
         head, _, body = exchange.received.partition(b"\r\n\r\n")
         return int(head[9:12]), json.loads(body)
-    except (OSError, ValueError):  # a node may die in the middle of its answer
+    except OSError, ValueError:  # a node may die in the middle of its answer
         raise Unanswered from None
 
 

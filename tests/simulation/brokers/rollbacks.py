@@ -3,8 +3,6 @@
 Nothing can keep those two from forgetting records. But the intact node must keep them, and then join the others.
 """
 
-from __future__ import annotations
-
 from copy import deepcopy
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ Nodes 1 and 2 form a Raft majority with any one of the other three. The script r
 All checks of `BrokerWorld` still apply, both during the script and afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -27,7 +25,7 @@ PLAN = Plan(nodes=5, assigned=(3, 4, 5), rejoin_ms=100, repair_delay_ms=100, thi
 LONG_US = 60 * US_PER_S
 """For faults that last until the script ends."""
 
-Script = Callable[["Scene"], None]
+type Script = Callable[[Scene], None]
 PLANS: dict[Script, Plan] = {}
 
 

@@ -3,8 +3,6 @@
 A model of a few lines says which retention the cluster has. It uses none of the broker's rules.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """A share group with two workers on one partition, and the promises about its queue."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

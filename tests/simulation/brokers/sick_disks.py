@@ -1,7 +1,5 @@
 """Disks that keep hanging or returning errors (*sick* disks). The cluster must make progress before they recover."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import re

@@ -1,7 +1,5 @@
 """A disk that hangs, is read-only or answers with EIO, until it is cured. It loses nothing."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """Disks that are slow together, as on throttled cloud volumes. They aren't sick, so the cluster must keep working."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A busy cluster is stopped cleanly, in a seeded order. It is then restored, and a majority of it is started again."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

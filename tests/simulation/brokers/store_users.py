@@ -1,7 +1,5 @@
 """The clusters of ``store_world`` as their users see them: what each owes, and a client that writes and reads it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Each clone or restore begins a new cluster. A cluster must serve each record tha
 unless a fault destroys the last intact copy. The seed draws a *plot*: a short sequence of such actions and faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import re

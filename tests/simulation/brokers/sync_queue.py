@@ -1,7 +1,5 @@
 """Syncs take time, and a disk serves only a few at once. The others wait in line."""
 
-from __future__ import annotations
-
 from heapq import heapreplace
 
 

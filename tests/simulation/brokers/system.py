@@ -4,8 +4,6 @@ The globals of every module are searched for the objects to replace, so a new mo
 replacement can't be undone, so simulations run in a separate process.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import fcntl
 import gc

@@ -1,7 +1,5 @@
 """TCP between machines, under asyncio's transports. Bytes arrive late, in pieces or never, but always in order."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
@@ -19,8 +17,8 @@ from simulation.brokers.process import Killed, Process, Running
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
-Address = tuple[str, int]
-Way = tuple[str, str]
+type Address = tuple[str, int]
+type Way = tuple[str, str]
 """One direction of a link: the source host and the target host."""
 
 RETRANSMIT_US = 200_000

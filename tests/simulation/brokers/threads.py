@@ -1,7 +1,5 @@
 """Threads in virtual time. Each is a greenlet that runs the real code until it waits for a queue or for the disk."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future

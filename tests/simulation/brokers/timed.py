@@ -4,8 +4,6 @@ The test runs on the clients' machine. It can use `support.nodes.embedded.Wire` 
 and timeouts take no real time. It runs in another process, so it can have parameters but no fixtures.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Coroutine
@@ -21,7 +19,7 @@ from support.waiting import until
 
 from walrusmq.broker.node import Node
 
-Test = Callable[..., Coroutine[Any, Any, None]]
+type Test = Callable[..., Coroutine[Any, Any, None]]
 
 PACKET_US = 100
 GATEWAY_PORT = 9095

@@ -1,7 +1,5 @@
 """Transactional producers of both protocols, committed readers, and the promises that connect them."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """How the simulated clients talk to nodes: Kafka's protocol over the simulated TCP."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

@@ -4,8 +4,6 @@ A run has two phases. In the *turmoil*, faults are injected, and only safety is 
 ended, and every partition must accept records again and regain all its replicas.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Wall clocks jump hours ahead or back, and are then corrected. A time that lies ahead must hold nothing up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 

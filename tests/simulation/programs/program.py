@@ -1,7 +1,5 @@
 """One instance of a seeded program, on a machine of its own. It checks the rules that it can see by itself."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

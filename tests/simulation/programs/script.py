@@ -1,7 +1,5 @@
 """What a seeded program does: how it reads, and which troubles it has."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

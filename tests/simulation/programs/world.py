@@ -1,7 +1,5 @@
 """A healthy node, and seeded programs that use our clients while they block, hang, fail, seek, pause and stop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

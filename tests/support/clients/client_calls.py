@@ -1,7 +1,5 @@
 """A call of each client method that waits for a broker, and a client that is ready to make the call."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

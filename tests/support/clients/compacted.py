@@ -1,7 +1,5 @@
 """A model of a compacted topic: it must keep at least the last acknowledged or read value of each key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 ``config`` has librdkafka's settings, with dots or underscores.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -1,7 +1,5 @@
 """Sends and reads records through the test kit's `Broker` or `Cluster`."""
 
-from __future__ import annotations
-
 from walrusmq.testing import Broker, Cluster
 
 

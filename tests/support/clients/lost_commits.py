@@ -1,7 +1,5 @@
 """Loses the commits of our transactional producers, with any broker."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator

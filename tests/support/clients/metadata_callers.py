@@ -1,7 +1,5 @@
 """One caller per node that keeps creating and deleting topics, and records its longest wait."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Sends and reads records with WalrusMQ's asyncio client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -3,8 +3,6 @@
 Times are by `time.monotonic`, which all processes of a machine share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

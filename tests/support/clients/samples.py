@@ -1,11 +1,9 @@
 """Records of every shape that a client may send, and a check that they come back unchanged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-Headers = tuple[tuple[str, bytes | None], ...]
+type Headers = tuple[tuple[str, bytes | None], ...]
 #: Near the default limit of the clients themselves (librdkafka's is 1,000,000 bytes a message).
 LARGE_VALUE_BYTES = 900_000
 

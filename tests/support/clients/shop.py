@@ -1,7 +1,5 @@
 """The traffic of a small shop, to keep a cluster busy: three topics, a producer and two consumer groups."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

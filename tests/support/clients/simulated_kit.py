@@ -4,8 +4,6 @@ The checks themselves are real, and see real requests. A service is a coroutine 
 check sleeps, so a crash test of minutes takes a moment, and always goes the same way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import itertools

@@ -1,7 +1,5 @@
 """An idempotent producer that keeps retrying through broker crashes and reports each acknowledgement."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 

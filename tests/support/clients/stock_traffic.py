@@ -1,7 +1,5 @@
 """A stock client's idempotent producer and group consumer, which run on threads while a test disturbs the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Topics whose segments are so small that they roll often."""
 
-from __future__ import annotations
-
 import itertools
 
 from confluent_kafka.admin import AdminClient, NewTopic

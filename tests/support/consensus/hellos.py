@@ -1,7 +1,5 @@
 """Both sides of a hello (the handshake between two nodes), with no network between them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.consensus.transport.hello import AcceptorHello, DialerHello, HelloIdentity, Peer

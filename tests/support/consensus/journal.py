@@ -1,7 +1,5 @@
 """A metadata log with a minimal state machine, and support for its tests."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

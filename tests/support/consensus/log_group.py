@@ -1,7 +1,5 @@
 """Several metadata logs in one process, with disks in memory and messages that take an iteration of the loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """One Raft node, for a test that plays the other members message by message."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Raft messages for tests: arbitrary ones and fixed samples."""
 
-from __future__ import annotations
-
 import dataclasses
 
 from hypothesis import strategies as st
@@ -15,16 +13,16 @@ numbers = st.integers(0, (1 << 63) - 1)
 payloads = st.binary(max_size=200)
 entries = st.builds(Entry, index=numbers, term=numbers, payload=payloads, kind=st.integers(0, 127))
 VALUES = {
-    "int": numbers,
-    "bool": st.booleans(),
-    "bytes": payloads,
-    "tuple[Entry, ...]": st.lists(entries, max_size=4).map(tuple),
+    int: numbers,
+    bool: st.booleans(),
+    bytes: payloads,
+    tuple[Entry, ...]: st.lists(entries, max_size=4).map(tuple),
 }
 
 
 def messages_of(cls: type) -> st.SearchStrategy[Message]:
     """Any message of this type from node 3 to node 5."""
-    values = {each.name: VALUES[str(each.type)] for each in dataclasses.fields(cls)}
+    values = {each.name: VALUES[each.type] for each in dataclasses.fields(cls)}
     return st.builds(cls, **(values | {"sender": st.just(SENDER), "to": st.just(RECEIVER)}))
 
 

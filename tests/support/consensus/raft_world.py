@@ -4,8 +4,6 @@
 nodes apply different entries at the same index.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 

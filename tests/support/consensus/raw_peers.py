@@ -1,7 +1,5 @@
 """Peers of a transport that do only what a test tells them, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import struct
@@ -55,7 +53,7 @@ class RawDialer:
             try:
                 (size,) = struct.unpack(">i", await self._reader.readexactly(PREFIX_BYTES))
                 return await self._reader.readexactly(size)
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 return b""
 
     async def is_closed(self) -> bool:
@@ -120,7 +118,7 @@ class RawAcceptor:
                 await asyncio.Event().wait()
             while data := await reader.read(1 << 16):
                 self.taken_bytes += len(data)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             if self.manner is not Manner.LEAVES:

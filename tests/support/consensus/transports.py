@@ -1,7 +1,5 @@
 """Minimal nodes on real sockets: each is a transport that records what it receives."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

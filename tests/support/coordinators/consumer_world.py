@@ -1,7 +1,5 @@
 """A shard of the group coordinator with simulated I/O, and realistic consumers of both group protocols."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 from collections import deque

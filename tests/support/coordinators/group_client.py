@@ -3,8 +3,6 @@
 It commits with each heartbeat, and before it gives up its partitions for a rebalance.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """A classic group that a test drives request by request."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

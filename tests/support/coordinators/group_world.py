@@ -4,8 +4,6 @@ The world checks that the group keeps the guarantees of Kafka's protocol, whatev
 judges by the group's responses, not by its internal state.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import heapq
 from collections import deque
@@ -32,7 +30,7 @@ from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupReq
 #: Far more than the members can cause in the time that a test simulates.
 MAX_EVENTS = 100_000
 
-Answered = Callable[[Any], None]
+type Answered = Callable[[Any], None]
 
 
 @dataclass(slots=True, eq=False)

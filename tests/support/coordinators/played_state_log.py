@@ -1,7 +1,5 @@
 """A coordinator's topic on the bench. The image is real, and the test decides how each read and append ends."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

@@ -3,8 +3,6 @@
 The shard and its rules are the real ones. A seed gives one schedule. `World.run` asserts that nothing went wrong.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random
@@ -31,8 +29,8 @@ STORMY_MS = 30_000
 CALM_MS = 30_000
 RETRIABLE = (ConcurrentTransactions, CoordinatorNotAvailable, NotCoordinator, OldConnection)
 
-Done = Callable[[Any], None]
-Story = Generator[Callable[[Done], None], Any, Any]
+type Done = Callable[[Any], None]
+type Story = Generator[Callable[[Done], None], Any, Any]
 """A generator that plays a producer. It yields each operation that it waits for, and is sent the outcome."""
 
 

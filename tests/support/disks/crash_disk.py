@@ -12,8 +12,6 @@ everything that was synced and a part of the rest that depends on the seed.
     disk.power_off(); await store.stop(); disk.power_on()
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

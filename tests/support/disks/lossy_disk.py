@@ -5,8 +5,6 @@ of restarts. ``crash_disk`` does the same with real files, for whole nodes. Data
 directory changes per call. As on Linux, a failed sync loses pages and marks them clean.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import os
@@ -16,7 +14,7 @@ from collections.abc import Callable
 
 from support.disks.sectors import Sectors
 
-Buffer = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 
 
 class PowerLoss(BaseException):
@@ -105,7 +103,7 @@ class LossyDisk:
         with self._lock:
             try:
                 self._enter("pwrite")
-            except (OSError, PowerLoss):
+            except OSError, PowerLoss:
                 part = data[: self.chance.randint(0, len(data))]
                 if part:
                     self.open_files[fd].write(part, position)

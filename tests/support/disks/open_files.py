@@ -1,7 +1,5 @@
 """The real disk, with a count of open files."""
 
-from __future__ import annotations
-
 import threading
 
 from walrusmq.runtime.disk.files import OsFiles

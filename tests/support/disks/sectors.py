@@ -1,7 +1,5 @@
 """What a file has on the medium, sector by sector. `crash_disk` and `lossy_disk` both lose data by this model."""
 
-from __future__ import annotations
-
 import random
 
 SECTOR_BYTES = 512

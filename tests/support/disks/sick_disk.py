@@ -1,7 +1,5 @@
 """A real disk whose calls can hang or fail until it is cured."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A `Files` that refuses what Windows refuses, on any system and on top of any other `Files`."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re
@@ -75,7 +73,7 @@ class StrictFiles:
     def _names_in(self, folder: str) -> list[str]:
         try:
             return self._files.listdir(folder)
-        except (FileNotFoundError, NotADirectoryError):  # the call itself will say so
+        except FileNotFoundError, NotADirectoryError:  # the call itself will say so
             return []
 
     def _refuse(self, why: str, path: str) -> None:

@@ -1,7 +1,5 @@
 """A real Apache Kafka broker to compare with, set up to be small and to start quickly."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

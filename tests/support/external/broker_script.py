@@ -1,7 +1,5 @@
 """What a broker that isn't WalrusMQ answers, and what it was asked. A subclass adds the transport."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """A real headless browser: the system's Chromium, driven by Playwright."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Object stores for tests: one in memory that can fail, and S3 and Azure servers on loopback with made-up keys."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

@@ -1,7 +1,5 @@
 """Runs a distributed worker of Kafka Connect, and other programs that a test waits for."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time
@@ -35,7 +33,7 @@ class Worker:
         try:
             with urllib.request.urlopen(request, timeout=WORKER_START_S) as answer:
                 return json.load(answer)
-        except (urllib.error.HTTPError, ConnectionError):
+        except urllib.error.HTTPError, ConnectionError:
             return None
         except urllib.error.URLError as error:
             if isinstance(error.reason, ConnectionError):

@@ -1,7 +1,5 @@
 """Inspects containers from the host."""
 
-from __future__ import annotations
-
 import json
 from urllib.error import HTTPError
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """A broker that isn't WalrusMQ, and answers whatever a test wants. It runs in threads, so commands can use it too."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -4,8 +4,6 @@ A node that dials a wrong address must not reach a stranger. Docker publishes no
 machine reaches its containers, so threads here relay the ports that a container has asked for.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Runs Kafka's command line tools in one shared JVM, because JVM startup would take most of the time."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

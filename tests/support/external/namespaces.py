@@ -1,7 +1,5 @@
 """Linux's network namespaces, which imitate machines and containers. No packet leaves them. They need root."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import shutil
@@ -10,12 +8,9 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 import pytest
 from support.wire.raw_client import TIMEOUT_S
-
-T = TypeVar("T")
 
 OWN_ADDRESS = "192.0.2.1"
 """The address in `in_own_network` that isn't loopback."""
@@ -32,7 +27,7 @@ class Namespace:
     def ip(self, *commands: str) -> None:
         subprocess.run([*self.enter, "ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Call a function in a thread that has joined the namespace. Its sockets stay there."""
 
         def join_and_call() -> T:
@@ -63,7 +58,7 @@ def new_namespace() -> Iterator[Namespace]:
         yield namespace
 
 
-def in_own_network(function: Callable[[], T]) -> T:
+def in_own_network[T](function: Callable[[], T]) -> T:
     """Call a function where it may listen beyond loopback. Its threads and processes are in that network too."""
     with new_namespace() as namespace:
         namespace.ip(f"address add {OWN_ADDRESS}/32 dev lo")

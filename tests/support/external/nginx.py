@@ -1,7 +1,5 @@
 """A real nginx, with a configuration from the manual."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

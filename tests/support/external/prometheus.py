@@ -1,7 +1,5 @@
 """A real Prometheus with the files in ``deploy/``, and the queries of the dashboards as Grafana would send them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -23,7 +21,7 @@ BOARDS = {path.stem: json.loads(path.read_text()) for path in sorted((DEPLOY / "
 FIRST_DATA_S = 60.0
 SHIPPED_INTERVAL_S = 15
 
-Series = dict[str, Any]
+type Series = dict[str, Any]
 
 
 class Prometheus:

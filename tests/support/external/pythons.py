@@ -1,7 +1,5 @@
 """Finds other versions of Python on this machine."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

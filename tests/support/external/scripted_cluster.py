@@ -1,7 +1,5 @@
 """Like `foreign_broker`, but without a network and threads, so that our clients can talk to it in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

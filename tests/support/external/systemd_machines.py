@@ -3,8 +3,6 @@
 Each has this machine's ``/usr``, read-only, and an ext4 disk at `DISK`. They share a bridge with no route out.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import subprocess

@@ -7,8 +7,6 @@ and ``exit N`` is an exit code other than 0. Playing a session replaces those tw
 Lines with ``!`` say where our tools are safer: ``! exit 1`` in place of Kafka's 0, or ``! --yes`` to go ahead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re
@@ -24,7 +22,7 @@ from support.waiting import eventually
 from walrusmq.blocking import Admin, Consumer
 from walrusmq.cli import main
 
-Run = Callable[[list[str], str], Done]
+type Run = Callable[[list[str], str], Done]
 """Runs a tool's line with this input."""
 
 CLASSES = {

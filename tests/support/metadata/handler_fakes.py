@@ -1,7 +1,5 @@
 """A minimal node for handler tests: a real cluster image that applies proposals immediately."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

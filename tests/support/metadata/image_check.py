@@ -1,7 +1,5 @@
 """The invariants of a cluster image, which must hold after any sequence of commands."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Commands for cluster image tests, with defaults for the fields that don't matter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.broker.metadata.commands import (

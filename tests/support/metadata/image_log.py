@@ -1,7 +1,5 @@
 """A metadata log and its cluster image, without the rest of the node."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

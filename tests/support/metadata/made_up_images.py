@@ -1,7 +1,5 @@
 """A cluster image in any state, without the commands that would lead there."""
 
-from __future__ import annotations
-
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage, TopicImage
 from walrusmq.segments.segment import OpenSegment, SealedSegment

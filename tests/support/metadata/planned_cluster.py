@@ -1,7 +1,5 @@
 """A cluster that consists only of its metadata and the controller's plans. Moves and copies happen on request."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The node's basic parts are real, but the metadata log commits at once. The bench
 node has logged and what the neighbours have noted, each with its time. A test compares that with what should happen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

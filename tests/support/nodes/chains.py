@@ -1,7 +1,5 @@
 """Checks a partition's segment chain in a node's image against the readable records and the files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.metadata.image_check import check_image
@@ -12,7 +10,7 @@ from support.wire.reading import Found
 from walrusmq.broker.node import Node
 from walrusmq.segments.segment import SealedSegment
 
-Chain = list[tuple[int, int, int, int, int]]
+type Chain = list[tuple[int, int, int, int, int]]
 """Id, first offset, end offset, bytes and leader epoch of each sealed segment."""
 
 

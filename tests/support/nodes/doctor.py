@@ -1,7 +1,5 @@
 """Runs ``walrusmq doctor`` against nodes in the test's own event loop, and reads their pages' findings."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A node in the test's own event loop, and an asyncio client that sends requests as they go over the wire."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Resources that a node could leak into its host process."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

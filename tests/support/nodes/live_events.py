@@ -1,7 +1,5 @@
 """The events that a browser receives from a node's overview page."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

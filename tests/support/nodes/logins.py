@@ -1,7 +1,5 @@
 """A node that needs a login, a login over a raw connection, and an issuer of tokens."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

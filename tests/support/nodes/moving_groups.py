@@ -1,7 +1,5 @@
 """Three nodes whose coordinators move only when the test says so."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

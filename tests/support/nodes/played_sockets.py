@@ -3,8 +3,6 @@
 So it decides how the bytes are split, how much a socket takes, and when each response is ready.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Nodes in the test's own loop, on disks that can fail, with a topic ``t`` that has several replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

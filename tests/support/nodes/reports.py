@@ -1,7 +1,5 @@
 """For a bench: a viewer's rights, and a cluster whose nodes give the reports of activity that the test has written."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

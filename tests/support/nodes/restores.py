@@ -1,7 +1,5 @@
 """Clusters that store snapshots, and clusters that are restored from the snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

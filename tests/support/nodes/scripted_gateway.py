@@ -3,8 +3,6 @@
 It runs on node 1 of three. Requests and responses pass through the codecs. The port and the guards are left out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """A `BatchForwarder` whose leaders the test plays, so that it decides each race."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The sealed segments of topic ``t`` in a cluster of embedded nodes, and their files."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """A node on which the members of a share group can begin at once."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks a data folder: the segment chain in the metadata log must match the bytes in the files."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the coordinators' tests a second time, with each connection going to the node's gateway."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Embedded nodes with an object store, and the topic ``t`` of ``support.nodes.sealed_replicas``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A real ``walrusmq serve`` process on free ports, which tests can kill and restart."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json
@@ -233,4 +231,4 @@ class BrokerProcess:
 
 
 #: Starts a broker with settings by dotted name and the keyword arguments of ``BrokerProcess``.
-StartBroker = Callable[..., BrokerProcess]
+type StartBroker = Callable[..., BrokerProcess]

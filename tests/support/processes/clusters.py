@@ -1,7 +1,5 @@
 """A cluster of real processes on free ports, inspected through stock clients."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

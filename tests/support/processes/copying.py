@@ -1,7 +1,5 @@
 """Shared code for the tests of ``walrusmq copy``."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs ``walrusmq copy --follow`` in a process, and other runs of the command beside it."""
 
-from __future__ import annotations
-
 import json
 import signal
 from contextlib import ExitStack

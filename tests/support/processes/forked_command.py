@@ -4,8 +4,6 @@ Imports are most of a broker's start, and the tests start hundreds of brokers. F
 seed, and skip the interpreter's shutdown.
 """
 
-from __future__ import annotations
-
 import atexit
 import multiprocessing
 import os
@@ -38,7 +36,7 @@ _CONTEXT.set_forkserver_preload(
 #: multiprocessing polls all its children when it starts a new child, and only one thread may read an exit status.
 _POLLING = threading.Lock()
 #: A function of a module in this folder. The new process calls it before the command.
-Prepare = Callable[[], None] | None
+type Prepare = Callable[[], None] | None
 
 
 class ForkedCommand:

@@ -1,7 +1,5 @@
 """``walrusmq`` with a metadata log that is snapshotted and compacted after a few hundred entries."""
 
-from __future__ import annotations
-
 import sys
 
 from walrusmq.cli import main

@@ -1,7 +1,5 @@
 """Observes the child process in which the test kit runs its brokers."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

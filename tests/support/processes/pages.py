@@ -1,7 +1,5 @@
 """Reads the snippets of a documentation page, and runs its commands as a reader would."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

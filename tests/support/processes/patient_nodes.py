@@ -4,8 +4,6 @@ With the real limits, a node that gets no CPU for a second loses its connections
 place as the controller, and responses no longer wait until it has applied a change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path

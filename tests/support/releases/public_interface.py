@@ -3,8 +3,6 @@
 `record_release` runs this file with the release's code, and keeps the listing in ``tests/data/releases/interfaces``.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import json
@@ -31,7 +29,7 @@ from walrusmq.metrics.catalogue import CATALOGUE
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 from walrusmq.protocol.messages import API_BY_KEY
 
-Entries = Iterator[tuple[str, Any]]
+type Entries = Iterator[tuple[str, Any]]
 
 #: The public modules. None stands for ``__all__``, or else for all public names that the module defines.
 MODULES = {

@@ -5,8 +5,6 @@ that release store a little of everything. Their folders are packed twice: as a 
 stop. When a release stores a new kind of data, add that to `fill` and `served` in ``released_cluster.py``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -4,8 +4,6 @@
 It prints what the cluster serves. The tests call `served` with today's clients, and compare.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -6,8 +6,6 @@
 ``before-clusters`` comes from the last version without clusters, and has formats that no release writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """Appends that take the same path as producers' batches: through the store's queue."""
 
-from __future__ import annotations
-
 import asyncio
 
 from support.segments.segment_stores import NOW_MS, batch

@@ -1,7 +1,5 @@
 """A store that follows one partition, without a node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

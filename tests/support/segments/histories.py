@@ -1,7 +1,5 @@
 """Random histories of a partition, and what their batches mean, as a model for the files of segments."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A store whose partitions are written together, and so share the journal. Acknowledged records are tracked."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The other nodes of a store's partitions, played by the test."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

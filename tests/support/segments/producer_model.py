@@ -1,7 +1,5 @@
 """Producers that send and retry batches, and the promises that a partition has made to them."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from functools import partial

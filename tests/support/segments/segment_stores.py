@@ -1,7 +1,5 @@
 """Stores and partitions for segment tests, with batches, a manual clock and a stand-in for the cluster image."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A store's threads and timers, run step by step on the test's thread, so that a seed replays an interleaving."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """Writes transactions straight into a partition, without a coordinator, and reads them as Kafka's consumer does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

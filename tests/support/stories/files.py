@@ -1,7 +1,5 @@
 """Collects the files ``test_*.story``, and plays each story in them as a test."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import codecs

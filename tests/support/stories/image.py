@@ -1,7 +1,5 @@
 """Loads settings as a node in the container image would, in a folder of the story's and without any look-up."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

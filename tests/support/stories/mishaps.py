@@ -1,7 +1,5 @@
 """What goes wrong between a command and its cluster. Each mishap holds for the next command."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter
@@ -24,7 +22,7 @@ IS_COMMAND: ContextVar[bool] = ContextVar("is_command", default=False)
 MAX_REQUESTS = 2000
 """For one command, and the steps before it."""
 
-Send = Callable[[], Awaitable[Any]]
+type Send = Callable[[], Awaitable[Any]]
 
 
 @dataclass

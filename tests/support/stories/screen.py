@@ -1,7 +1,5 @@
 """The three standard streams of a command that runs in the test's process."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

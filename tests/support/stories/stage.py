@@ -1,7 +1,5 @@
 """What a story's commands meet: nodes and clients in the test's own process, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,22 +1,18 @@
 """Cancels a coroutine at a chosen suspension point, so that tests don't depend on timing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Generator
 from types import coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-async def cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> T:
+async def cancelled_at[T](suspension: int, work: Coroutine[Any, Any, T]) -> T:
     """Await ``work``, and cancel the task at its ``suspension``-th wait (from 1). Return the result if it finishes."""
     return await _cancelled_at(suspension, work)  # from Python 3.12 on, a task can't run a generator
 
 
 @coroutine
-def _cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
+def _cancelled_at[T](suspension: int, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
     steps = work.__await__()
     count = 0
     resume = steps.__next__

@@ -1,7 +1,5 @@
 """Replaces the source's clocks, or gives a node one whose date the test controls. Waits still take real time."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Counts a node's function calls and disk calls per request. Unlike timings, counts don't depend on load."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections import Counter

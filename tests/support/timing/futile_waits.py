@@ -1,7 +1,5 @@
 """Shortens a node's waits where nothing can come. Each cluster would spend a second or more in them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

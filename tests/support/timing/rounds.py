@@ -1,7 +1,5 @@
 """Counts the rounds of a periodic task, so that a test can show that the task has looked, and has done nothing."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 import pytest

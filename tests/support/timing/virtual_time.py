@@ -5,8 +5,6 @@ So a wait of minutes costs little, and a busy machine changes no duration. Other
 blocking clients and of the test kit, don't take part: virtual time wouldn't wait for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math

@@ -1,7 +1,5 @@
 """Tells virtual time whether a thread has work, so that no timeout expires while a slow machine syncs a file."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Group members, driven one request at a time over the wire."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Any

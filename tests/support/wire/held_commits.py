@@ -1,7 +1,5 @@
 """Pauses a commit where a large one may wait for its turn: after the first check of its member."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Very long requests, generated from the message declarations so that new APIs are covered automatically."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

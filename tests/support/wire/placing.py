@@ -1,7 +1,5 @@
 """Builds placed batches, which name their own offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch

@@ -1,7 +1,5 @@
 """Sends records over a raw connection. ``put`` requires success, and ``try_put`` returns the error code."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from support.nodes.embedded import Wire, batch_of, produce

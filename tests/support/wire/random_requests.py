@@ -3,8 +3,6 @@
 Names, ids and batches are usually valid enough to pass the first checks. Numbers are often extreme.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Raw requests over a blocking socket, for things that no client library would send."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import Any

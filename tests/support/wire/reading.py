@@ -1,7 +1,5 @@
 """Reads records and their offsets over the wire, as a consumer would."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 
@@ -12,7 +10,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import Record, decode_batches
 from walrusmq.runtime.system import native
 
-Found = list[tuple[int, bytes | None]]
+type Found = list[tuple[int, bytes | None]]
 """Offset and value of each record, in the order in which they came."""
 
 

@@ -4,8 +4,6 @@ The same checks run against WalrusMQ and against Kafka. Both see only anonymous 
 127.0.0.1 and may do everything. The client under test connects from `GUEST_HOST`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import dataclasses

@@ -1,7 +1,5 @@
 """A transactional producer, driven one request at a time over the wire. Each method returns the error code."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A member of a share group that sends raw requests to nodes in the test's own loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any
@@ -28,7 +26,7 @@ GROUP = "g"
 #: For a wait that only records or an error may end. It is longer than a test's patience.
 FOREVER_MS = 60_000
 
-Verdict = tuple[int, int, int]
+type Verdict = tuple[int, int, int]
 """First offset, last offset and acknowledge type."""
 
 

@@ -1,7 +1,5 @@
 """A transactional producer and a committed reader that send raw requests to nodes in the test's own loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from typing import Any

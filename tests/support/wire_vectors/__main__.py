@@ -1,7 +1,5 @@
 """``python -m support.wire_vectors``: run test vectors through the codecs, or show a message's fields."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

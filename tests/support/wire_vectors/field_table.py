@@ -1,7 +1,5 @@
 """A message in one version as an aligned table of its fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 
@@ -35,7 +33,7 @@ _NUMBER_NAMES = {
     ">d": "float64",
 }
 
-Row = tuple[str, str, str, str, str]
+type Row = tuple[str, str, str, str, str]
 
 
 def field_table(cls: type, version: int) -> str:

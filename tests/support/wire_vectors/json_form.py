@@ -4,8 +4,6 @@ Names begin with a lowercase letter; integers are plain; ``bytes`` and ``records
 without padding; tagged fields that hold their default are left out, as on the wire.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Iterator
@@ -128,7 +126,7 @@ def _field_at(construct: Any, stream: BytesIO, offset: int, path: str) -> str:
 def _can_skip(construct: Any, stream: BytesIO) -> bool:
     try:
         construct.parse_stream(stream)
-    except (ConstructError, MalformedMessage):
+    except ConstructError, MalformedMessage:
         return False
     return True
 
@@ -169,7 +167,7 @@ def _from_base64(document: Any, path: str, *, url_safe: bool = False) -> bytes:
     text = _of_type(document, str, path)
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_" if url_safe else None, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise NotThatMessage(f"{path}: {_short(text)} isn't base64") from None
 
 

@@ -3,8 +3,6 @@
 ``valid: false`` must be refused, and so must message sets of magic 0 and 1, which Kafka no longer accepts (KIP-724).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

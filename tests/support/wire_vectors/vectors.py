@@ -5,8 +5,6 @@ where an int16 precedes them. The files of whole frames, of primitive types and 
 own kinds, which are recognised by their keys.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re
@@ -38,7 +36,7 @@ VARIANT_WITH_UNKNOWN_TAGS = "unknown-tags"
 PREFIX_BYTES = 2
 WAYS = ("compiled", "construct")
 
-Vector = dict[str, Any]
+type Vector = dict[str, Any]
 
 
 class UnreadableVectors(Exception):

@@ -1,7 +1,5 @@
 """The fixture ``walrus_cluster``, used as an application's tests would use it."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Real clients see each injected fault, and recover from the retriable ones."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

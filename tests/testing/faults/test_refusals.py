@@ -1,7 +1,5 @@
 """An injected error is in the field where clients of each version look for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """A test can inspect the broker, and trigger work that would normally take days."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

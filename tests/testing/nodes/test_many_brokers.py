@@ -5,8 +5,6 @@ The brokers run in this process, as they do in the kit's child, so that their th
 ``pytest -m soak -n 2 --dist load tests/testing/nodes/test_many_brokers.py`` runs 500 of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

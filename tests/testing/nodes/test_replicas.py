@@ -1,7 +1,5 @@
 """Code that asks for production's replicas runs against a single broker."""
 
-from __future__ import annotations
-
 import aiokafka.admin
 import kafka.admin
 import pytest

@@ -1,7 +1,5 @@
 """Brokers and clusters with users, TLS and ACLs."""
 
-from __future__ import annotations
-
 import pytest
 
 from walrusmq import Acl

@@ -1,7 +1,5 @@
 """The child process that runs the brokers: its life, its death, and what crosses over."""
 
-from __future__ import annotations
-
 import copy
 import enum
 import logging

@@ -1,7 +1,5 @@
 """The kit works whatever a test does to its process: a frozen clock, a fork, or gevent."""
 
-from __future__ import annotations
-
 import multiprocessing
 import socket
 import subprocess

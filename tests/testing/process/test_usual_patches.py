@@ -1,7 +1,5 @@
 """Nothing that a test patches reaches its broker, whether the patch begins before the child process or after it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The option ``--bootstrap``, which names the brokers to connect to, and the options for SASL and TLS."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

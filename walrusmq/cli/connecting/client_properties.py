@@ -3,8 +3,6 @@
 No error repeats a line of the file, since it may hold a password.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import sys

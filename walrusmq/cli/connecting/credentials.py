@@ -1,7 +1,5 @@
 """Turns a command's flags, variables and ``client.properties`` into a TLS context and a login."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -32,7 +30,7 @@ MAX_PASSWORD_BYTES = 1 << 16
 
 _PEM_BLOCK = re.compile(r"(-----BEGIN [A-Z0-9 ]++-----)([^-]*+)(-----END [A-Z0-9 ]++-----)")
 
-Properties = Mapping[str, str]
+type Properties = Mapping[str, str]
 """Connection properties, under librdkafka's names."""
 
 

@@ -1,7 +1,5 @@
 """Lets commands find a local broker without ``--bootstrap``: each broker writes its address to a per-user folder."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """Chooses the schema registry for a command: the registry in ``--schema-registry``, or the cluster's own."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -203,7 +201,7 @@ async def _find_announced_urls(bootstrap: Servers) -> tuple[str | None, list[str
         request = describe_request(BROKER, str(node.node_id), [URL_CONFIG])
         try:
             config = configs_in(await cluster.ask_node(node.node_id, request), "finding the registry").get(URL_CONFIG)
-        except (BrokerError, ConnectError, Timeout):  # the node is down, or we may not read its configs
+        except BrokerError, ConnectError, Timeout:  # the node is down, or we may not read its configs
             return None
         url = urlsplit(config.value if config and config.value else "")
         return f"{url.scheme}://{address_text(node.host, url.port)}" if url.port else None

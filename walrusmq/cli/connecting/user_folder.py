@@ -1,7 +1,5 @@
 """The per-user folder in which running brokers record their addresses, so that commands can find them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

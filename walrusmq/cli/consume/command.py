@@ -1,7 +1,5 @@
 """``walrusmq consume``: print the records of topics."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """What ``walrusmq consume`` was asked for, and which of its options go together."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 

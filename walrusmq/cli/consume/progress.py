@@ -1,7 +1,5 @@
 """Shows how far ``consume`` is, while it has nothing to print or prints to a file."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys
@@ -59,5 +57,5 @@ def _prints_to_a_file() -> bool:
     """What goes into a pipe may end up on the same screen."""
     try:
         return stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
-    except (OSError, ValueError):  # it isn't a real file, or is closed
+    except OSError, ValueError:  # it isn't a real file, or is closed
         return False

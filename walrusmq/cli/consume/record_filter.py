@@ -1,7 +1,5 @@
 """Picks the records that ``consume --find``, ``--key`` and ``--header`` ask for."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Records as lines: for people, for pipes, as JSON, or in a custom format."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable
@@ -16,7 +14,7 @@ from walrusmq.cli.parsing.commands import colors_wanted
 if TYPE_CHECKING:
     from walrusmq.client.records import Record
 
-Line = Callable[["Record"], bytes]
+type Line = Callable[[Record], bytes]
 """Turns a record into a line, without the newline."""
 
 FIELDS = ("topic", "partition", "offset", "timestamp", "time", "key", "value", "headers")
@@ -114,7 +112,7 @@ def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
         }
         try:
             return braces.format_map(fields).encode("utf-8", "surrogateescape")
-        except (LookupError, AttributeError, TypeError, ValueError, OverflowError, MemoryError):
+        except LookupError, AttributeError, TypeError, ValueError, OverflowError, MemoryError:
             raise ValueError(f"{template!r} isn't a format: put {', '.join(FIELDS)} in braces") from None
 
     line(Record("", 0, 0, 0, None, None))
@@ -162,7 +160,7 @@ def _as_json(name: str, value: bytes | None) -> str:
 def _time(record: Record) -> str:
     try:
         return record.datetime.isoformat(timespec="milliseconds")
-    except (ValueError, OverflowError, OSError):  # a producer can choose a time after the year 9999
+    except ValueError, OverflowError, OSError:  # a producer can choose a time after the year 9999
         return str(record.timestamp)
 
 

@@ -1,7 +1,5 @@
 """Prints records, and commits only those that the output's reader has taken."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

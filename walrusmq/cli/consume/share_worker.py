@@ -1,7 +1,5 @@
 """``walrusmq consume --share-group``: print records as a worker of a share group, and accept them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

@@ -1,7 +1,5 @@
 """Picks the records for ``consume --until``. Producers set the timestamps, so those may be out of order."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -1,9 +1,6 @@
 """Copies access rules and quotas for ``walrusmq copy --acls``, or counts them. Passwords can't be read."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Collection
-from typing import TypeVar
 
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.sides import Side, SideFailed
@@ -11,8 +8,6 @@ from walrusmq.client.access import Quota
 from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted, first_few
-
-T = TypeVar("T")
 
 MAX_NAMED = 50
 NOBODY = frozenset({"*", "ANONYMOUS"})
@@ -27,7 +22,7 @@ class Access:
         self._shared: set[Acl] = set()
         """The source's rules at the last `copy`."""
 
-    async def _ask(self, side: Side, request: Awaitable[Collection[T]], what: str) -> Collection[T]:
+    async def _ask[T](self, side: Side, request: Awaitable[Collection[T]], what: str) -> Collection[T]:
         """A cluster without that feature has none."""
         try:
             return await side.call(request)

@@ -1,7 +1,5 @@
 """``walrusmq copy --check``: says whether the switch is possible now. It writes nothing to either cluster."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 

@@ -1,7 +1,5 @@
 """The command ``walrusmq copy``: its options, and what they may be combined with."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

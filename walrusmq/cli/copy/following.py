@@ -3,8 +3,6 @@
 Each topic's pass is a task of its own, so that a backlog or a failure holds up no other topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

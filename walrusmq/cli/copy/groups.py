@@ -5,8 +5,6 @@ commits from the copy's, an offset without a text gets `MARK` as its text. Where
 the group's own if it is ahead of the source, or if it has changed since this run looked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -31,8 +29,8 @@ STREAMS = "streams"
 IDLE_STATES = ("Empty", "Dead")
 IS_USED = HAS_MEMBERS | {ErrorCode.NON_EMPTY_GROUP}
 
-Commits = dict[TopicPartition, Commit]
-Topics = Mapping[str, TopicCopy]
+type Commits = dict[TopicPartition, Commit]
+type Topics = Mapping[str, TopicCopy]
 
 
 class SourceGroup(NamedTuple):

@@ -1,7 +1,5 @@
 """Compares a topic on both sides, and names all that stands in the way of a switch. It writes nothing."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from walrusmq.cli.copy import late_records, settings, writers

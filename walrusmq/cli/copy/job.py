@@ -1,17 +1,13 @@
 """What all parts of one run of ``walrusmq copy`` share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from walrusmq.cli.copy.journal import Journal
 from walrusmq.cli.copy.progress import CopyProgress
 from walrusmq.cli.copy.sides import MAX_AT_ONCE, Side, for_each
-
-T = TypeVar("T")
 
 MAX_READING = 3 * MAX_AT_ONCE
 """How many partitions of all topics are read at a time. One topic gets a part, so that it can't hold up the rest."""
@@ -58,7 +54,7 @@ class Job:
         self.journal = Journal(self.target)
         self.source_journal = Journal(self.source)
 
-    async def read_each(self, partitions: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]]) -> None:
+    async def read_each[T](self, partitions: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]]) -> None:
         """Like `for_each`, for work that holds a partition's batches in memory."""
 
         async def limited(partition: T) -> None:

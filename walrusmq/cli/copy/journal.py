@@ -4,8 +4,6 @@ Its records are *waypoints* (see ``waypoints``), which map source offsets to tar
 (see ``topic_states``). A *run* is one execution of the command.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets

@@ -8,8 +8,6 @@ The target's end therefore says how far the copy has got. A waypoint only vouche
 lies before its target offset. It also fences other runs, and remembers whether keys have to be compared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import pairwise

@@ -3,8 +3,6 @@
 The source keeps a tombstone only for ``delete.retention.ms``. A copy that comes later finds just a gap in the offsets.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator
 

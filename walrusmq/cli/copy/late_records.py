@@ -4,8 +4,6 @@ They can't keep their offsets. The journal names the producer ids under which th
 interruption, the target's batches show how many have arrived, and the way back leaves them out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 

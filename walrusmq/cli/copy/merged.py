@@ -1,18 +1,12 @@
 """Lets the tasks of many topics share one request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Generic, TypeVar
 
 from walrusmq.runtime.work.tasks import shielded
 
-Q = TypeVar("Q")
-A = TypeVar("A")
 
-
-class Merged(Generic[Q, A]):
+class Merged[Q, A]:
     """Calls ``ask`` once for all questions that come up while the event loop has other work ready."""
 
     def __init__(self, ask: Callable[[list[Q]], Awaitable[A]]) -> None:

@@ -1,7 +1,5 @@
 """Makes a topic of the target a mirror, says when it was last fed, and opens it again. See ``protocol/mirrors``."""
 
-from __future__ import annotations
-
 from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.settings import try_to_alter
 from walrusmq.cli.copy.waypoints import TopicKey

@@ -1,7 +1,5 @@
 """Decides how a topic's records get their offsets, before ``walrusmq copy`` writes any of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from enum import Enum, auto
@@ -28,7 +26,7 @@ RENUMBER = (
     "Spark and Flink do, must start afresh"
 )
 
-Beginnings = Mapping[TopicPartition, tuple[int, int]]
+type Beginnings = Mapping[TopicPartition, tuple[int, int]]
 """For each partition, the source's offset at which its copy begins, and the target's end."""
 
 

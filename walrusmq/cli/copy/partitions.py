@@ -9,8 +9,6 @@ Brokers eventually forget producers, so sequence numbers alone can't fence concu
 under its own waypoint, and while it holds the journal's lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Shows the copy's progress. A terminal gets a bar, and any other output gets an occasional line."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping

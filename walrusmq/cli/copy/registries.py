@@ -1,7 +1,5 @@
 """Finds the schema registries of both clusters for ``walrusmq copy``, and keeps the target's ahead of the records."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Mapping
@@ -23,7 +21,7 @@ FRAME_BYTES = 5
 """A record with a schema begins with a zero, and the schema's id."""
 NO_SCHEMAS = "If your clients keep their registry, add --no-schemas"
 
-Topics = Mapping[str, TopicCopy]
+type Topics = Mapping[str, TopicCopy]
 
 
 async def find(side: Side, urls: str | None) -> RegistrySide | None:

@@ -1,7 +1,5 @@
 """Puts one run of ``walrusmq copy`` together, handles its signals, and gives its result."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Copies a schema registry over its REST API. Ids and versions are preserved, since records and schemas use them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
@@ -52,7 +50,7 @@ class Entry:
     is_deleted: bool
 
 
-Listing = dict[Place, Entry]
+type Listing = dict[Place, Entry]
 
 
 class RegistrySide:

@@ -1,7 +1,5 @@
 """Chooses topics by their names, and finds out whether ACLs may hide some topics or groups from the user."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Sequence
 from fnmatch import fnmatchcase

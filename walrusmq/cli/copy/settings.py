@@ -1,7 +1,5 @@
 """Carries a topic's settings to the target, and compares them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 
@@ -40,7 +38,7 @@ REFUSALS = frozenset({ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST, Error
 SPREAD_S = 1.0
 """Kafka's brokers learn of a changed setting a moment after it is confirmed."""
 
-Configs = Mapping[str, Config]
+type Configs = Mapping[str, Config]
 
 
 def carried(theirs: Configs) -> dict[str, str]:

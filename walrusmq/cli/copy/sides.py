@@ -1,13 +1,11 @@
 """The client for one *side* of ``walrusmq copy``: the source or the target cluster. Its errors name the side."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS, options_to_reach_named
 from walrusmq.cli.copy.merged import Merged
@@ -52,9 +50,6 @@ FETCH_WAIT_MS = 500
 CONFIGS_AT_ONCE = 200
 
 _FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 class SideFailed(Failed):
@@ -111,7 +106,7 @@ class Side(Admin):
         except ClientError as error:
             raise SideFailed(self, error) from error
 
-    async def call(self, request: Awaitable[R]) -> R:
+    async def call[R](self, request: Awaitable[R]) -> R:
         """Wait for one of the admin client's methods."""
         with self.blamed():
             return await request
@@ -204,7 +199,7 @@ class Side(Admin):
 
         return await self.retried("asking for a producer id", attempt)
 
-    async def retried(self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
+    async def retried[R](self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
         """Call ``attempt``, and retry it after retriable errors until the timeout."""
         return await self.call(self._cluster.retry(what, attempt, RETRIABLE_CODES))
 
@@ -308,7 +303,7 @@ class Side(Admin):
             raise SideFailed(self, Unreadable(*where, parse_header(batch).base_offset, str(error))) from error
 
 
-async def for_each(
+async def for_each[T](
     items: Iterable[T], work: Callable[[T], Coroutine[Any, Any, object]], at_once: int = MAX_AT_ONCE
 ) -> None:
     """Work on several items at a time. The first error stops all."""

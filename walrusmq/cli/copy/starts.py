@@ -1,7 +1,5 @@
 """Keeps the partitions' first offsets equal, in a copy that keeps offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from walrusmq.cli.copy.job import MAX_SKIPPING, Job

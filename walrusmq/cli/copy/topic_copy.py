@@ -1,7 +1,5 @@
 """Copies one topic: plans it without writing, sets it up on the target, and brings it up to date."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

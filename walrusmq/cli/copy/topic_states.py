@@ -1,7 +1,5 @@
 """What the journal of ``walrusmq copy`` knows about a whole topic of the target. No I/O."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass, field
 

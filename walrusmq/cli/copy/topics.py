@@ -1,7 +1,5 @@
 """Creates a topic on the target with the source's partitions, and reads a topic's retention."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Runs ``walrusmq copy`` in passes. A pass copies everything that the source had when the pass began."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial

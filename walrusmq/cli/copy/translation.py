@@ -1,7 +1,5 @@
 """Finds the target's offset for a group's offset on the source, also after a topic has changed its direction."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 
@@ -9,7 +7,7 @@ from walrusmq.cli.copy.job import Job
 from walrusmq.cli.copy.topic_copy import TopicCopy
 from walrusmq.client.metadata import TopicPartition
 
-Place = tuple[int, int]
+type Place = tuple[int, int]
 """A partition's number, and an offset."""
 
 

@@ -1,7 +1,5 @@
 """Compares the copied records of both sides, for ``walrusmq copy --verify``."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import AsyncIterator, Collection

@@ -1,7 +1,5 @@
 """Recognizes a source topic that was itself copied from the target, so that only its own records are taken back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from walrusmq.cli.copy import late_records

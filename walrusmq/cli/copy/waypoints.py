@@ -1,7 +1,5 @@
 """The *waypoints* of ``walrusmq copy``, which map copied records to their source offsets. No I/O."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
@@ -15,7 +13,7 @@ MAX_RECORDS = 100_000
 KEPT_OFFSETS = "/kept-offsets"
 """Ends the `Waypoint.origin` of a copy that keeps offsets. Older versions then refuse that topic, but no other."""
 
-TopicKey = tuple[str, str]
+type TopicKey = tuple[str, str]
 """A topic of the target: its name and id."""
 Key = tuple[str, str, int]
 """A partition of the target: its topic's name and id, and its number."""

@@ -1,7 +1,5 @@
 """Promotes mirrors whose source is gone, after saying what is known to be missing."""
 
-from __future__ import annotations
-
 import time
 
 from walrusmq.cli.copy import mirrors

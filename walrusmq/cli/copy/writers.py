@@ -1,7 +1,5 @@
 """Finds out who still writes to a topic of the source, as far as its brokers tell."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Mapping
 

@@ -1,7 +1,5 @@
 """``walrusmq dev``: run a cluster of several nodes on this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """One node of ``walrusmq dev``: its process, its folder and its ready file."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal
@@ -105,7 +103,7 @@ class DevNode:
         """The content of the node's ready file, once there is one."""
         try:
             details: dict[str, Any] = json.loads(shared_files.read_bytes(self._ready_file))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
         return details
 

@@ -1,7 +1,5 @@
 """Stores the addresses of the nodes of a local cluster, so that they find each other after a restart."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,7 +34,7 @@ class DevAddresses:
             }
         except FileNotFoundError:
             pass
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        except ValueError, TypeError, KeyError, AttributeError, RecursionError:
             raise Failed(f"{path} is damaged: restore it, or start another cluster with --data-dir") from None
 
     @property

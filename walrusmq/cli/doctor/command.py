@@ -1,7 +1,5 @@
 """``walrusmq doctor``: check for common problems, and say what to do. The rules are in ``walrusmq/findings/``."""
 
-from __future__ import annotations
-
 import json
 import platform
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The checks of SASL authentication for ``walrusmq doctor``, with advice if it fails."""
 
-from __future__ import annotations
-
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.client.network.addresses import parse_addresses
 from walrusmq.client.network.login import OAUTHBEARER, Login

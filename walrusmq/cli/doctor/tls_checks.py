@@ -1,7 +1,5 @@
 """For ``doctor``: which certificate a port presents, and what to do if a client can't use it."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from typing import NamedTuple

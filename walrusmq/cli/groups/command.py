@@ -1,7 +1,5 @@
 """``walrusmq groups``: consumer groups and share groups, their lag, and their offsets."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The times in the output of ``walrusmq groups``: how long a group is behind, and its last rebalances."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,7 +22,7 @@ if TYPE_CHECKING:
 
 NO_END = 2**63 - 1
 
-Numbers = Mapping["TopicPartition", int | None]
+type Numbers = Mapping[TopicPartition, int | None]
 """A lag or an offset for each partition. None if it is unknown."""
 
 

@@ -1,11 +1,9 @@
 """Finds the offsets and lags that ``walrusmq groups`` shows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from walrusmq.cli.groups.history import Numbers, find_ages, oldest
 from walrusmq.cli.output.explanations import explained
@@ -28,8 +26,6 @@ MAX_TIMED_PARTITIONS = 32
 """Each age costs a read. So `groups list` reads only this many partitions of a group: those with the most lag."""
 MAX_TIMED_GROUPS = 1000
 """`groups list` finds the age of the lag for this many groups that have one. Those with members come first."""
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -80,7 +76,7 @@ class Extents:
     ends: dict[TopicPartition, int] = field(default_factory=dict)
 
 
-async def offsets_of_groups(offsets_of: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T | None]:
+async def offsets_of_groups[T](offsets_of: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T | None]:
     """Fetch each group's offsets. A group that fails gets a warning and None, so the rest can still be listed."""
     unanswered: set[str] = set()
 

@@ -1,7 +1,5 @@
 """Where a group's lag is heading, for ``groups describe``. A node judges that, as it does for ``doctor``."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.output.explanations import explained

@@ -1,7 +1,5 @@
 """``walrusmq groups reset``: move a group's offsets."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -47,7 +45,7 @@ YEAR_S = 365 * 86_400
 TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 """Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
 MAX_OFFSET_DIGITS = 19
-Chosen = Mapping[str, Sequence[int] | None]
+type Chosen = Mapping[str, Sequence[int] | None]
 """Partitions by topic. None stands for all of them."""
 
 _WITH_PARTITIONS = re.compile(r"([^:]+):([0-9]{1,9}(?:, ?[0-9]{1,9})*)")

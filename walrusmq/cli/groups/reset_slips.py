@@ -1,7 +1,5 @@
 """Tells a reset that does what its words say from one that may be a slip."""
 
-from __future__ import annotations
-
 import difflib
 import string
 from collections.abc import Mapping
@@ -24,8 +22,8 @@ if TYPE_CHECKING:
 TYPO_LIKENESS = 0.85
 """``biling`` is this close to ``billing``, but ``billing-v2`` isn't."""
 
-Before = Mapping["TopicPartition", int | None]
-After = Mapping["TopicPartition", int]
+type Before = Mapping[TopicPartition, int | None]
+type After = Mapping[TopicPartition, int]
 
 
 class Plan(NamedTuple):

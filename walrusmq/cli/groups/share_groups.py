@@ -1,7 +1,5 @@
 """The output of ``walrusmq groups describe`` for a share group."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple

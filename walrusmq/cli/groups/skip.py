@@ -1,7 +1,5 @@
 """``walrusmq groups skip``: get a group past one bad record, and lose none."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Keeps the records that ``walrusmq groups skip`` passes over, as dead letters."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import timedelta
 

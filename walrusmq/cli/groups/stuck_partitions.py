@@ -1,7 +1,5 @@
 """Finds the partitions in which a group doesn't move, and shows their next records."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -1,7 +1,5 @@
 """Names the groups that read a topic, for ``walrusmq redrive`` and ``walrusmq topics purge``."""
 
-from __future__ import annotations
-
 import asyncio
 
 from walrusmq.cli.groups.lags import offsets_of_groups
@@ -13,7 +11,7 @@ from walrusmq.client import Admin, ClientError, TopicPartition
 MAX_SEARCH_S = 5
 """Each group costs a request, and the names are only for information."""
 
-Readers = dict[str, dict[TopicPartition, int]]
+type Readers = dict[str, dict[TopicPartition, int]]
 """Each group's offsets in one topic."""
 
 

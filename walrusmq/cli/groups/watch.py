@@ -1,7 +1,5 @@
 """Finds out whether a running group follows a change of its offsets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -4,8 +4,6 @@ Each tool has a module. ``flags`` reads a command line as Kafka does, ``clients`
 that Kafka's output inherits from Java.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING
 

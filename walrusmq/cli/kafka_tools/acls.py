@@ -1,7 +1,5 @@
 """``kafka-acls``: lists, adds and removes access rules."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from itertools import groupby, product

@@ -1,11 +1,9 @@
 """Connects a tool to a cluster: reads the client's properties, waits for a broker, and sends what `Admin` can't."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -24,7 +22,6 @@ from walrusmq.runtime.text.saved_text import UnreadableText
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
-T = TypeVar("T")
 
 API_TIMEOUT_MS = 60_000
 """Kafka's ``default.api.timeout.ms``. Scripts rely on it: they call a tool to wait until a broker has started."""
@@ -37,8 +34,6 @@ PASSING_CODES = (
     ErrorCode.NOT_CONTROLLER,
     ErrorCode.NOT_COORDINATOR,
 )
-
-R = TypeVar("R")
 
 
 class Properties:
@@ -122,7 +117,7 @@ def find_servers(flags: Flags, own_flags: Iterable[str] = ()) -> Servers:
     return found
 
 
-async def wait_for_broker(connect: Callable[[], Awaitable[T]], timeout_s: float) -> T:
+async def wait_for_broker[T](connect: Callable[[], Awaitable[T]], timeout_s: float) -> T:
     """Call ``connect`` until a broker answers. The first failure is reported at once, and the last one is raised."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
@@ -165,7 +160,7 @@ async def connect_admin(
         await admin.close()
 
 
-async def ask(admin: Admin, what: str, request: Request[R], results: str | None = None, **route: Any) -> R:
+async def ask[R](admin: Admin, what: str, request: Request[R], results: str | None = None, **route: Any) -> R:
     """Send a request, with retries. Raises the error of the response, or of an entry in its field ``results``.
 
     ``route`` says which node to ask, as in `Admin.ask`.

@@ -1,7 +1,5 @@
 """``kafka-configs``: describes and changes the settings of topics, brokers and groups, quotas, and SCRAM users."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets
@@ -20,9 +18,9 @@ from walrusmq.runtime.text.properties import unescaped
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
-Entity = dict[str, str | None]
+type Entity = dict[str, str | None]
 """The name for each entity type. It is empty for the default entity, and None for all entities."""
-Changes = dict[str, str | None]
+type Changes = dict[str, str | None]
 """The new value of each setting. None deletes it."""
 
 #: Short for --entity-type and --entity-name.

@@ -1,7 +1,5 @@
 """``kafka-console-consumer``: prints the records of topics."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """``kafka-console-producer``: sends each line of standard input as a record."""
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """``kafka-consumer-groups``: lists, describes and deletes consumer groups, and resets and deletes their offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

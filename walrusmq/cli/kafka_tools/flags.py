@@ -3,8 +3,6 @@
 They differ from click's: one dash is as good as two, the order of flags can matter, and wrong usage exits with 1.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any

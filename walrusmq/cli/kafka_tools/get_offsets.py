@@ -1,7 +1,5 @@
 """``kafka-get-offsets``: prints where partitions begin or end, or were at a time."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Container

@@ -1,7 +1,5 @@
 """What Kafka's tools inherit from Java: the order of its maps, its notations, and the texts of its exceptions."""
 
-from __future__ import annotations
-
 import base64
 import math
 import re
@@ -9,7 +7,6 @@ import sys
 import warnings
 from collections.abc import Iterable
 from decimal import Decimal
-from typing import TypeVar
 
 import click
 
@@ -18,8 +15,6 @@ from walrusmq.cli.output.terminal import printable
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
-
-Key = TypeVar("Key", str, TopicPartition)
 
 ERRORS_PACKAGE = "org.apache.kafka.common.errors"
 _MASK = 0xFFFF_FFFF
@@ -86,7 +81,7 @@ def explain(error: ClientError | ToolError) -> str:
     return explained(error) if isinstance(error, ClientError) else str(error)
 
 
-def in_map_order(keys: Iterable[Key], *, is_presized: bool = False) -> list[Key]:
+def in_map_order[Key: (str, TopicPartition)](keys: Iterable[Key], *, is_presized: bool = False) -> list[Key]:
     """Order keys as a HashMap does if they are added in this order. A presized map was made for that many keys.
 
     >>> in_map_order(["orders", "payments", "users"])
@@ -136,7 +131,7 @@ def compile_regex(text: str) -> re.Pattern[str]:
     try:
         with warnings.catch_warnings(action="error", category=FutureWarning):
             return re.compile(text, re.ASCII)
-    except (re.error, FutureWarning, OverflowError, RecursionError, ValueError):
+    except re.error, FutureWarning, OverflowError, RecursionError, ValueError:
         raise ToolError(f"{text} is an invalid regex.") from None
 
 

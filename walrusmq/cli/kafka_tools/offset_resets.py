@@ -1,7 +1,5 @@
 """``kafka-consumer-groups --reset-offsets``: works out a group's new offsets, commits them, and prints them."""
 
-from __future__ import annotations
-
 import csv
 import datetime
 import io
@@ -26,7 +24,7 @@ from walrusmq.runtime.timing import clocks
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin, GroupDescription
 
-Offsets = dict[TopicPartition, int]
+type Offsets = dict[TopicPartition, int]
 
 SCENARIOS = {
     "--to-earliest": "Reset to the first record.",

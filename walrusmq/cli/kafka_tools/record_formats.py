@@ -1,7 +1,5 @@
 """How the console producer turns lines into records, and how the console consumer turns records into lines."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import struct
@@ -15,7 +13,7 @@ from walrusmq.cli.kafka_tools.java import ToolError, compile_regex, format_doubl
 if TYPE_CHECKING:
     from walrusmq.client import Record
 
-Header = tuple[str, bytes | None]
+type Header = tuple[str, bytes | None]
 
 READER_DEFAULTS = {
     "parse.key": "false",

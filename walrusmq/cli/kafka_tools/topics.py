@@ -1,7 +1,5 @@
 """``kafka-topics``: lists, creates, describes, grows and deletes topics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 

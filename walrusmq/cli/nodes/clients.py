@@ -1,7 +1,5 @@
 """``walrusmq clients``: who is connected, and what each connection writes and reads."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence
@@ -53,7 +51,7 @@ EXAMPLES = """
     walrusmq clients --of-user alice --json
 """
 
-Connections = list[tuple["ClientDescription", ClientConnection]]
+type Connections = list[tuple[ClientDescription, ClientConnection]]
 
 
 @command("clients", examples=EXAMPLES)

@@ -1,7 +1,5 @@
 """``walrusmq node``: show and change the settings of nodes, and drain, remove or recover one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """``walrusmq node drain``: move a node's partitions to other nodes, so that it can stop for maintenance."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from itertools import groupby
@@ -43,7 +41,7 @@ RETRY_S = 1.0
 LONGEST_RETRY_S = 8.0
 POLL_S = 0.1
 
-Partition = tuple[str, int]
+type Partition = tuple[str, int]
 """A topic and a partition number."""
 
 

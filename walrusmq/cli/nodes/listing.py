@@ -1,7 +1,5 @@
 """``walrusmq nodes``: show the nodes of a cluster, their state, and what they hold."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """``walrusmq node recover``: the last resort after a cluster has lost its majority for good."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """What the removal of nodes would do to a cluster's topics and settings."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.cli.output.configs import DEFAULT, described_configs, source_text

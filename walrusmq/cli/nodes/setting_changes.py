@@ -1,7 +1,5 @@
 """What ``walrusmq node set`` would do that its user may not mean."""
 
-from __future__ import annotations
-
 from walrusmq.broker.settings import SETTINGS
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, MS_PER_UNIT
 from walrusmq.cli.nodes.listing import walrusmq_cluster

@@ -1,7 +1,5 @@
 """``walrusmq node get``: the settings of a running cluster, and where its nodes differ."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -38,7 +36,7 @@ class NodeValue(NamedTuple):
     """The value from the node's start, if another one applies."""
 
 
-Values = dict[NodeValue, list[int]]
+type Values = dict[NodeValue, list[int]]
 """The values of one setting, each with the nodes that have it."""
 
 

@@ -1,7 +1,5 @@
 """Asks for the settings of a topic or a node, and says where each value comes from."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """The clients' errors, reworded for someone who has typed a command and not written a program."""
 
-from __future__ import annotations
-
 import re
 
 from walrusmq.client.errors import HINTS, BrokerError, ClientError

@@ -1,7 +1,5 @@
 """The progress bar of long work. It is drawn on standard error, and only if that is a terminal."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Tables: coloured on a terminal, plain lines in a pipe."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

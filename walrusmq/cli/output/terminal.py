@@ -1,7 +1,5 @@
 """Terminal handling: escape control characters, stop at signals, and cope with a terminal that closes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

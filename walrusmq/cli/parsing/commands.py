@@ -1,7 +1,5 @@
 """The click classes and helpers that give all commands the same help layout, errors and signal handling."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import inspect

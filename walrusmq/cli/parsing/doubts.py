@@ -1,7 +1,5 @@
 """The rule for a command that may do what its user doesn't mean: it warns, and changes nothing without a yes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

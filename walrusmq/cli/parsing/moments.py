@@ -1,7 +1,5 @@
 """Times as people write them: ``1h30m``, ``21:00``, ``yesterday``, ``2026-01-31T12:00``, or a record's timestamp."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, time, timedelta
 
@@ -39,7 +37,7 @@ def parse_moment(text: str, now: datetime | None = None) -> datetime:
             return max(_moment(words, now or clocks.wall_datetime()), EPOCH)
     except WrongValue as error:
         cause = f" ({error})"
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     raise ValueError(f"{text[:MAX_CHARACTERS]!r} isn't a time like {EXAMPLES}{cause}")
 

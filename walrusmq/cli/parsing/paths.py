@@ -1,7 +1,5 @@
 """Paths in flags and arguments. A shell doesn't expand ``~`` in ``--file=~/x`` or in quotes, so these types do."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

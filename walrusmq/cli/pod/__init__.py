@@ -3,8 +3,6 @@
 ``node`` runs a node as a pod of a StatefulSet, and ``zones`` finds its zone. ``jobs`` has the chart's hooks.
 """
 
-from __future__ import annotations
-
 import click
 
 from walrusmq.cli.parsing.commands import Group

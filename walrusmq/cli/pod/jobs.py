@@ -1,7 +1,5 @@
 """The chart's hooks: they remove surplus nodes before an upgrade, create topics after it, and test a release."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Runs a node as a pod of a StatefulSet. All pods share one template, so each derives its settings from its name."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl
@@ -54,7 +52,7 @@ def _certified_hosts(path: str) -> list[str]:
     try:
         first = re.search(f"{ssl.PEM_HEADER}[^-]*+{ssl.PEM_FOOTER}", Path(path).read_text("latin-1"))
         return [] if first is None else host_names(ssl.PEM_cert_to_DER_cert(first[0]))
-    except (OSError, ValueError):  # the node refuses to start, and explains what is wrong with the file
+    except OSError, ValueError:  # the node refuses to start, and explains what is wrong with the file
         return []
 
 

@@ -1,7 +1,5 @@
 """Asks the Kubernetes API for a machine's zone. Before version 1.35, Kubernetes doesn't pass the zone to pods."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Starts and stops a command's child processes. Each child must exit when its standard input closes."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from typing import BinaryIO

@@ -1,7 +1,5 @@
 """A lock on a folder, which ends with the process that holds it. Windows can't lock a folder, so it locks a file."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

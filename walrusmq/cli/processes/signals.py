@@ -1,7 +1,5 @@
 """The signals that stop a process, on each system."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -3,8 +3,6 @@
 Windows can't poll them, so on Windows a thread does the blocking calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -14,23 +12,21 @@ import select
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.runtime.system import system
-
-T = TypeVar("T")
 
 #: A pipe on Windows holds this much by default.
 WINDOWS_PIECE_BYTES = 4096
 
 
-def run_server(main: Coroutine[Any, Any, T]) -> T:
+def run_server[T](main: Coroutine[Any, Any, T]) -> T:
     """`asyncio.run`, on a loop that can watch sockets. The default loop on Windows can't."""
     with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(system.new_selector())) as runner:
         return runner.run(main)
 
 
-def _in_thread(call: Callable[[], T]) -> asyncio.Future[T]:
+def _in_thread[T](call: Callable[[], T]) -> asyncio.Future[T]:
     """Run a call in a daemon thread. Unlike an executor's thread, it can't keep the process from exiting."""
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()

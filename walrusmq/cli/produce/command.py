@@ -1,7 +1,5 @@
 """``walrusmq produce``: send records to a topic."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from typing import Any, BinaryIO
@@ -81,7 +79,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
     try:
         if text is not None:
             b"text".decode(text, "replace")
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise click.BadParameter("it must be the name of an encoding, such as cp1252, latin-1 or shift_jis") from None
     return text
 

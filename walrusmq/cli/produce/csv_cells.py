@@ -1,7 +1,5 @@
 """Reads a table's cells by the types of a schema's fields. A cell with two possible meanings is refused. No I/O."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from array import array
@@ -408,7 +406,7 @@ def _with_directives(pattern: str, replacements: Mapping[str, str]) -> str:
 def _try_format(text: str, pattern: str) -> datetime | None:
     try:
         return _in_format(text, pattern)
-    except (ValueError, re.error):  # a pattern can't have a directive twice
+    except ValueError, re.error:  # a pattern can't have a directive twice
         return None
 
 

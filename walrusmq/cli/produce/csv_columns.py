@@ -1,7 +1,5 @@
 """Gives each column of a table a name of its own, and reports the names that it makes up. No I/O."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import Counter
@@ -18,7 +16,7 @@ MAX_MADE_UP_NAMES = 100_000
 """Far more than a spreadsheet has columns."""
 MADE_UP_NAME = re.compile(r"column_[0-9]+")
 
-Row = dict[str, str]
+type Row = dict[str, str]
 
 
 class NewNames(NamedTuple):

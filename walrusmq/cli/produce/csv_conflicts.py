@@ -3,8 +3,6 @@
 Each check warns, with the remedy, and is silent once a further option has confirmed the choice.
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Sequence
 
@@ -78,7 +76,7 @@ def check_replaced_header(
     """
     shared = {*_letters(names)} & {*_letters(given)}
     is_above_numbers = bool(sample.count_numbered(line))
-    has_all_names = len(shared) == len(given) or all(map(_has_name, names, given))
+    has_all_names = len(shared) == len(given) or all(map(_has_name, names, given, strict=False))
     if shared and (has_all_names or is_above_numbers):
         return
 

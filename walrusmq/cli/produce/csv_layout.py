@@ -1,7 +1,5 @@
 """Tells a CSV file's delimiter, header and footer from the look of its cells. No I/O."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections import Counter
@@ -30,9 +28,9 @@ ENOUGH_ROWS = 4
 MAX_YEARS_APART = 10
 """Two numbers that are further apart don't look like the years of neighbouring columns."""
 
-Lines = list[tuple[int, str]]
+type Lines = list[tuple[int, str]]
 """Lines with their numbers and their endings."""
-Quoting = Literal[0, 3]
+type Quoting = Literal[0, 3]
 """``csv.QUOTE_MINIMAL`` or ``csv.QUOTE_NONE``."""
 
 

@@ -1,7 +1,5 @@
 """The options of ``produce`` that say how to read a table. Each settles something that a file can leave in doubt."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable
@@ -94,7 +92,7 @@ def _date_formats(_: click.Context, __: click.Parameter, patterns: tuple[str, ..
             if "%" not in pattern or "%Z" in pattern:  # strptime reads a zone's name, and then ignores it
                 raise ValueError(pattern)
             parse_time(clocks.wall_datetime().strftime(pattern), pattern)
-        except (ValueError, re.error):
+        except ValueError, re.error:
             raise click.BadParameter("it must be raw, %s, excel, or a pattern such as %d/%m/%Y, without %Z") from None
     return patterns
 
@@ -108,7 +106,7 @@ def _zone(_: click.Context, __: click.Parameter, text: str | None) -> tzinfo | N
 
     try:
         return datetime.strptime(text, "%z").tzinfo if text.startswith(("+", "-")) else ZoneInfo(text)
-    except (ValueError, KeyError, OSError):
+    except ValueError, KeyError, OSError:
         raise click.BadParameter("it must be like UTC, +02:00 or Europe/Paris (names may need tzdata)") from None
 
 

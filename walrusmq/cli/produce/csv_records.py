@@ -1,7 +1,5 @@
 """Turns the rows of a table into records: picks the key, leaves out columns, and writes JSON. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from itertools import compress
 from json.encoder import encode_basestring

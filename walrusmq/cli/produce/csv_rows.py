@@ -1,7 +1,5 @@
 """Turns the lines of a CSV file into rows of cells. It refuses a file that could be misread. No I/O."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Sends the records of ``produce`` and ``put``. After a failure or a signal, it reports which records were stored."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -209,11 +207,11 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
             yield deliveries
             deliveries.has_more = False
             await deliveries.finish()
-        except (Exception, asyncio.CancelledError):
+        except Exception, asyncio.CancelledError:
             await deliveries.finish()
             raise
         deliveries.check()
-    except (asyncio.CancelledError, KeyboardInterrupt):
+    except asyncio.CancelledError, KeyboardInterrupt:
         account = deliveries.account()
         report(Failed(f"interrupted. {account}" + (f" The cause: {deliveries.problem}" if deliveries.problem else "")))
         raise

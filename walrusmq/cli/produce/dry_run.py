@@ -1,7 +1,5 @@
 """``produce --dry-run``: shows the first records of the input, and counts all. It asks the cluster nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Cuts a stream of JSON into its values, or into the items of its array, and keeps their text. No I/O."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import re
@@ -67,7 +65,7 @@ def end_of_leading_json(line: bytes) -> int:
 
     try:
         return _decode(text)[1]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return 0
 
 

@@ -1,7 +1,5 @@
 """Sends the records of files and pipes in two passes: the first checks them, and the second sends them."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Notices when a value or ``--file`` names a file of records, which belongs after ``--input``."""
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections.abc import Sequence

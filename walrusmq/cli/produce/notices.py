@@ -1,13 +1,11 @@
 """What the readers of ``produce`` notice. A *warning* is a doubt that needs a yes. Other notices only inform."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from walrusmq.cli.parsing.commands import tell
 from walrusmq.cli.parsing.doubts import Doubts
 
-Note = Callable[[str], None]
+type Note = Callable[[str], None]
 
 
 class WarningText(str):

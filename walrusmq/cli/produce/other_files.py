@@ -1,7 +1,5 @@
 """Recognises the files that would be cut into meaningless lines. No I/O."""
 
-from __future__ import annotations
-
 import codecs
 
 from walrusmq.runtime.text.saved_text import MARKS, UnreadableText

@@ -3,8 +3,6 @@
 Other JSON is refused: reading an event as a record would drop its fields, or make it a tombstone.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -58,9 +56,9 @@ FROM_KAFKACTL = (
 )
 REPLACED = f"has U+FFFD, which tools write in place of binary data. It is sent as it is: {EXACT_DUMP}"
 
-Headers = tuple[tuple[str, bytes | None], ...]
-Fields = dict[str, Any]
-Columns = tuple[
+type Headers = tuple[tuple[str, bytes | None], ...]
+type Fields = dict[str, Any]
+type Columns = tuple[
     Sequence[bytes | None], Sequence[bytes | None], Sequence[Headers], Sequence[int | None], Sequence[int | None]
 ]
 """Each field of `InputRecord`, for several records."""
@@ -352,7 +350,7 @@ def _quickly(text: str) -> Fields:
     text = text.strip(" \t\r\n")
     try:
         found: tuple[Fields, int] = _scan(text, 0)
-    except (ValueError, StopIteration):  # a number may be too long for int()
+    except ValueError, StopIteration:  # a number may be too long for int()
         raise _NeedsText from None
 
     fields, end = found
@@ -458,7 +456,7 @@ def _bytes(fields: Fields, name: str, errors: str) -> bytes | None:
         raise BadRecord(f'has both "{name}" and "{name}{BASE64}"')
     try:
         return base64.b64decode(encoded, validate=True)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise BadRecord(f'has a "{name}{BASE64}" that isn\'t base64') from None
 
 

@@ -1,7 +1,5 @@
 """Parses the input of ``produce`` into records: lines, JSON values, CSV rows or a dump. No I/O."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Reads the input of ``produce`` without blocking the event loop, and checks it before anything is sent."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

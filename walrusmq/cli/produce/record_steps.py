@@ -3,8 +3,6 @@
 A step holds its records by columns, so that a question about all of them takes one call of C code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
@@ -14,8 +12,8 @@ from walrusmq.cli.produce.record_dumps import Headers, InputRecord
 RECORDS_PER_STEP = 250
 """Checking and sending yield to the event loop after each step. One chunk can hold 250,000 records."""
 
-Numbered = tuple[int, InputRecord]
-Flat = tuple[int, bytes | None, bytes | None, Headers, int | None, int | None]
+type Numbered = tuple[int, InputRecord]
+type Flat = tuple[int, bytes | None, bytes | None, Headers, int | None, int | None]
 """A record's number, and then the fields of an `InputRecord`, which is several times as costly to create."""
 
 
@@ -42,7 +40,7 @@ class Step(NamedTuple):
 
     def records(self) -> Iterator[Numbered]:
         """Each record with its number."""
-        return zip(self.numbers, map(InputRecord, *self[1:]), strict=True)
+        return zip(self.numbers, map(InputRecord, *self[1:], strict=False), strict=True)
 
     def count_partitions(self) -> int:
         """How many partitions a topic needs to have all that the records name."""

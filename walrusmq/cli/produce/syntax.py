@@ -1,7 +1,5 @@
 """The options for parsing the input of ``produce``, as one value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 

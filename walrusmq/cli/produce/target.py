@@ -1,7 +1,5 @@
 """The topic that gets the records of ``produce``: whether it suits them, and which partition each goes to."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 
@@ -166,7 +164,7 @@ class Target:
             return step._replace(partitions=[partition] * len(step.numbers))
         if not self._is_too_small:
             return step
-        return step._replace(partitions=[*map(self._partition_for, step.keys, step.partitions)])
+        return step._replace(partitions=[*map(self._partition_for, step.keys, step.partitions, strict=False)])
 
     def _partition_for(self, key: bytes | None, partition: int | None) -> int | None:
         if partition is not None and (self._places_all_by_key or partition >= self._partitions):

@@ -1,7 +1,5 @@
 """Reads the JSON that Kafka UI and Redpanda Console save, and gives it the fields of our own dumps. No I/O."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Collection
@@ -16,7 +14,7 @@ KAFKA_UI_PLACE = frozenset({"Offset", "Partition", "Timestamp"})
 KAFKA_UI_FIELDS = KAFKA_UI_PLACE | {"Key", "Value", "Headers"}
 CONSOLE_FIELDS = frozenset({"partitionID", "offset", "value"})
 
-Fields = dict[str, Any]
+type Fields = dict[str, Any]
 
 
 def tool_of(names: Collection[str]) -> str | None:
@@ -53,7 +51,7 @@ def as_dump(tool: str, text: str) -> Fields:
         return _from_console(saved) if tool == CONSOLE else _from_kafka_ui(saved)
     except _Lossy as error:
         raise ValueError(f"is from {tool}, {error}") from None
-    except (ValueError, TypeError, LookupError, AttributeError, OverflowError):
+    except ValueError, TypeError, LookupError, AttributeError, OverflowError:
         raise ValueError(f"looks like an export of {tool}, but has fields of another form") from None
 
 

@@ -1,7 +1,5 @@
 """Checks records against the topic's settings: whether it would refuse a file halfway, or delete them soon."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """Tells whether records lie in the partitions where producers will put their keys' next records. No I/O."""
 
-from __future__ import annotations
-
 import zlib
 
 MAX_SAMPLES = 200

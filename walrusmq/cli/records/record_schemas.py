@@ -1,7 +1,5 @@
 """Decodes the records that ``consume`` prints, and encodes those that ``produce`` sends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -45,7 +43,7 @@ class DecodingLine:
 
         try:
             return self._registry is not None or await announces_registry(self._bootstrap)
-        except (ClientError, Failed):
+        except ClientError, Failed:
             return True  # it is tried again, and reported, if a record names a schema
 
     async def prepare(self, records: Sequence[Record]) -> None:

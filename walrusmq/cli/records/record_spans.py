@@ -1,7 +1,5 @@
 """Reads the records between two offsets, for the commands that look at records before they change something."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING

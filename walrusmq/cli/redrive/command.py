@@ -1,7 +1,5 @@
 """``walrusmq redrive``: send dead letters back to the topics that they came from."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ where it came from. A share group's dead letter has only those headers, and some
 is read again from the topic.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Tells whether a record still has the latest value of its key, for ``walrusmq redrive`` into a compacted topic."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 Dead letters of many partitions come interleaved. So one read serves several partitions, and what it brings is kept.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter, OrderedDict
@@ -24,7 +22,7 @@ RECORDS_PER_STEP = 250
 RECORD_OBJECT_BYTES = 400
 WAIT_MS = 500
 
-Place = tuple[TopicPartition, int]
+type Place = tuple[TopicPartition, int]
 """A partition, and an offset in it."""
 
 

@@ -5,8 +5,6 @@ kind it is. A service that leaves the retries to another consumer doesn't, and n
 by their origins.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from walrusmq.cli.records.record_spans import read_span

@@ -1,7 +1,5 @@
 """``walrusmq schemas``: the subjects of a schema registry."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from pathlib import Path
@@ -22,7 +20,7 @@ if TYPE_CHECKING:
 
 USUAL_URL = "http://localhost:8081"
 
-Command = Callable[..., Any]
+type Command = Callable[..., Any]
 
 
 def _registry() -> SchemaRegistry:

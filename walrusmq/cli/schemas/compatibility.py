@@ -1,7 +1,5 @@
 """Checks a schema file's compatibility for ``walrusmq schemas check``, without registering it or its imports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.client.registry.imports import Imports, NotRegistered, parsed

@@ -1,13 +1,11 @@
 """``walrusmq acls``: list, add and remove access rules."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from itertools import chain, permutations, product
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -33,9 +31,8 @@ from walrusmq.runtime.text.plurals import counted
 if TYPE_CHECKING:
     from walrusmq.client.admin.admin import Admin
 
-T = TypeVar("T")
-Function = Callable[..., Any]
-Names = tuple[str, ...]
+type Function = Callable[..., Any]
+type Names = tuple[str, ...]
 TOPIC_NAMES = re.compile(r"\*|[a-zA-Z0-9._-]{1,249}")
 
 
@@ -299,7 +296,7 @@ def _rules(
     return sorted(set(rules))
 
 
-def _pairs(topics: Names, others: Sequence[T]) -> Iterable[tuple[str, T]]:
+def _pairs[T](topics: Names, others: Sequence[T]) -> Iterable[tuple[str, T]]:
     """Pairs in which each name occurs. A rule is about one resource, so all combinations would give no more rules."""
     return chain(product(topics, others[:1]), product(topics[:1], others))
 

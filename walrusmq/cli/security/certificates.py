@@ -1,7 +1,5 @@
 """``walrusmq certificates``: make a CA, and certificates for nodes and clients."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from pathlib import Path

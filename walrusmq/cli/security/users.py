@@ -1,7 +1,5 @@
 """``walrusmq users``: list, add and delete users, and change their passwords."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import sys

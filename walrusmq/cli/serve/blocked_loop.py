@@ -4,8 +4,6 @@ The thread logs where the loop is stuck. It also disconnects clients, so that th
 for their own timeouts.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading

@@ -1,7 +1,5 @@
 """``walrusmq serve``: run one node until a signal."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import errno

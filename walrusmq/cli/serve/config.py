@@ -1,7 +1,5 @@
 """``walrusmq config``: each setting, its value, and where the value came from."""
 
-from __future__ import annotations
-
 import json
 
 import click

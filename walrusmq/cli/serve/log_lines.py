@@ -1,7 +1,5 @@
 """Log lines: key=value pairs (logfmt) or JSON, one line for each record, or short and coloured on a terminal."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re
@@ -81,7 +79,7 @@ class AimedCommands(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         try:
             message = record.getMessage()
-        except (TypeError, ValueError):  # the handler reports a wrong format, which must not reach the caller
+        except TypeError, ValueError:  # the handler reports a wrong format, which must not reach the caller
             return True
 
         record.msg = aim(message, self._options)

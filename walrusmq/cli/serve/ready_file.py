@@ -1,7 +1,5 @@
 """The file that tells other programs that a node is ready, and its addresses."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

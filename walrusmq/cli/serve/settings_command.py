@@ -1,7 +1,5 @@
 """Commands that take the settings of a node: a flag for each, the environment, and a file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from typing import Any

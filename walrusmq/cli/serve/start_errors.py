@@ -1,7 +1,5 @@
 """Explains in one line why a node didn't start, and what to do."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

@@ -1,7 +1,5 @@
 """``walrusmq dump``: what is in the files of a segment, and whether they are intact."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from pathlib import Path

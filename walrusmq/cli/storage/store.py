@@ -1,7 +1,5 @@
 """``walrusmq store check``: verifies an object store, and says what a restore from it would give."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING

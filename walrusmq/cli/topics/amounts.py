@@ -1,7 +1,5 @@
 """Words for the results of `Admin.count_records`, which counts only offsets in a long range."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from walrusmq.runtime.text.plurals import counted

@@ -1,7 +1,5 @@
 """``walrusmq balance``: let the cluster place compacted topics that count as assigned by hand."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

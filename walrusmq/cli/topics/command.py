@@ -1,7 +1,5 @@
 """``walrusmq topics``: list, create, describe, change and delete topics."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from datetime import datetime

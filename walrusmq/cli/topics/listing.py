@@ -1,7 +1,5 @@
 """The table that ``walrusmq topics list`` shows on a terminal. Each request covers all topics."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Mapping, Sequence
@@ -42,7 +40,7 @@ async def detailed_rows(admin: Admin, topics: Sequence[TopicDescription]) -> lis
 async def _if_available(figures: Awaitable[dict[str, int]]) -> dict[str, int]:
     try:
         return await asyncio.wait_for(figures, DETAILS_TIMEOUT_S)
-    except (ClientError, TimeoutError):  # the table shows that they aren't known
+    except ClientError, TimeoutError:  # the table shows that they aren't known
         return {}
 
 

@@ -1,7 +1,5 @@
 """Finds the stored records that a change of settings would delete, for ``topics alter`` and ``node set``."""
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter
 from collections.abc import Mapping

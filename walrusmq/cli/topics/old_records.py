@@ -4,8 +4,6 @@ A lookup by time isn't enough. It passes over records without a timestamp, howev
 transaction whose records are old. So the records around its answer are read.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from walrusmq.cli.output.explanations import explained

@@ -1,7 +1,5 @@
 """The work of ``walrusmq topics purge``: find the records that would go, and delete exactly those."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import datetime
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Names the groups and the open transactions that a purge would affect, and keeps stopped groups from jumping."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from walrusmq.cli.groups.topic_readers import TopicReaders
@@ -12,7 +10,7 @@ from walrusmq.client import Admin, BrokerError, ClientError, TopicPartition
 from walrusmq.client.offsets.committed import by_topic
 from walrusmq.findings.wording import command
 
-Moves = dict[str, dict[TopicPartition, int]]
+type Moves = dict[str, dict[TopicPartition, int]]
 """The new offsets of each group."""
 
 

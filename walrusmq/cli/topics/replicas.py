@@ -1,7 +1,5 @@
 """The option ``--replicas``, and the descriptions of a topic's replicas in the ``topics`` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal
@@ -20,7 +18,7 @@ if TYPE_CHECKING:
 AUTO: Final = "auto"
 MAX_REPLICAS = 32767
 
-Replicas = int | Literal["auto"]
+type Replicas = int | Literal["auto"]
 
 
 def replicas_option(remark: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:

@@ -1,7 +1,5 @@
 """``walrusmq rollover``: seal the open segments of a topic, so that the next ones open on other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Reads the settings of a topic, and tells which records they keep."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,7 +16,7 @@ RETENTION_MS = "retention.ms"
 RETENTION_BYTES = "retention.bytes"
 DELETING_CONFIGS = frozenset({POLICY, RETENTION_MS, RETENTION_BYTES})
 
-Configs = Mapping[str, str]
+type Configs = Mapping[str, str]
 
 
 async def readable_configs(admin: Admin, topic: str) -> dict[str, str]:

@@ -1,7 +1,5 @@
 """``walrusmq state``: the segments of a partition as JSON, and which nodes lead and hold each."""
 
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import aclosing

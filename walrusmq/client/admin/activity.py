@@ -1,7 +1,5 @@
 """The admin client's requests for seeing who does what: a group's rebalances, and the nodes' clients."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

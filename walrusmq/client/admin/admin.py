@@ -1,13 +1,11 @@
 """The admin client: topics, consumer groups, transactions and nodes, and a way to send any request."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from walrusmq.client import access
 from walrusmq.client.access import ALL_RULES, Acl, AclFilter, Quota
@@ -66,8 +64,6 @@ NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOT
 """A change is sent again if the broker refuses it with one of these errors."""
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
 """The errors that a coordinator returns for a non-member's commit while the group has members."""
-
-R = TypeVar("R")
 
 
 class Admin(AsyncioOnly):
@@ -141,7 +137,7 @@ class Admin(AsyncioOnly):
         await self.close()
 
     @bounded
-    async def ask(
+    async def ask[R](
         self,
         request: Request[R],
         *,

@@ -1,7 +1,5 @@
 """The values that the admin client returns, and the functions that build them from responses."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the topics that a group's members subscribe to. Assignments wouldn't do, since a rebalance withdraws them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.client.admin.descriptions import CONSUMER_PROTOCOLS

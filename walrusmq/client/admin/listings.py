@@ -4,8 +4,6 @@ Each node lists only its *shards*: the partitions of an internal topic that it l
 between two nodes or has no leader, and nobody reports an error for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, NamedTuple
 

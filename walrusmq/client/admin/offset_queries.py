@@ -1,7 +1,5 @@
 """Questions about offsets that our own commands and the test kit ask through an `Admin`. They aren't public API."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 from typing import Any

@@ -3,8 +3,6 @@
 They are AlterPartitionReassignments requests with an extra field that only WalrusMQ knows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from walrusmq.client.errors import BrokerError, check, the_one

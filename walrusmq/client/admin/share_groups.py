@@ -1,7 +1,5 @@
 """The admin client's requests about the offsets of share groups."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The admin client's requests about transactions."""
 
-from __future__ import annotations
-
 from walrusmq.client.admin.descriptions import TransactionDescription, described_transaction
 from walrusmq.client.errors import check, the_one
 from walrusmq.client.network.cluster import TRANSACTION, Cluster

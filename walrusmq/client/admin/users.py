@@ -1,7 +1,5 @@
 """The requests that add, remove and list users (KIP-554). A password is hashed here, and never sent."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
@@ -17,7 +15,7 @@ from walrusmq.protocol.messages.alter_user_scram_credentials import (
 from walrusmq.protocol.messages.describe_user_scram_credentials import DescribeUserScramCredentialsResponse
 from walrusmq.protocol.scram import MAX_ITERATIONS, MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS, ScramMechanism
 
-Change = Callable[[str, Any, Callable[[Any], list[Any]]], Awaitable[Any]]
+type Change = Callable[[str, Any, Callable[[Any], list[Any]]], Awaitable[Any]]
 """Sends a request for one change, and raises if it is refused."""
 
 

@@ -1,7 +1,5 @@
 """One attempt of `Consumer.process` at a record: the call of the handler, and what follows if that fails."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
@@ -29,7 +27,7 @@ from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
 from walrusmq.runtime.timing import clocks
 
-ErrorTypes = type[Exception] | Iterable[type[Exception]]
+type ErrorTypes = type[Exception] | Iterable[type[Exception]]
 
 CURRENT_RECORD: ContextVar[Record | None] = ContextVar("current record", default=None)
 """The record whose handler is calling, also through a task or a thread that it has started."""

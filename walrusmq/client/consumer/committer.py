@@ -9,8 +9,6 @@ Automatic commits move backwards only after a seek.
 A partition is *in doubt* while it is unknown whether a transaction has committed the partition's offset.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -43,7 +41,7 @@ RESULTS = "results"
 
 log = logging.getLogger("walrusmq.client")
 
-Offsets = Mapping[Position, int]
+type Offsets = Mapping[Position, int]
 
 
 class Checkpoint(NamedTuple):

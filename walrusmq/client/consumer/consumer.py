@@ -1,7 +1,5 @@
 """The consumer: reads records from topics, and tracks its position in each partition."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -10,7 +8,7 @@ import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Generic, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 
 from walrusmq.client.consumer.attempts import CURRENT_RECORD, Attempts, ErrorTypes, check_error_types
 from walrusmq.client.consumer.dead_letters import DeadLetters
@@ -46,15 +44,13 @@ from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.process_calls import ProcessCalls
 from walrusmq.client.producer.producer import Producer
-from walrusmq.client.records import K, Record, V
+from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer, for_client
 
 log = logging.getLogger("walrusmq.client")
 
-T = TypeVar("T")
 
-
-class Consumer(AsyncioOnly, Generic[K, V]):
+class Consumer[K = bytes, V = bytes](AsyncioOnly):
     """Reads records from all partitions of the given topics.
 
     >>> async with Producer("localhost:9092") as producer:
@@ -350,7 +346,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 stops.warn_of_ignoring('read(until="end")')
             yield record
 
-    def _begin_loop(self, iterator: T) -> T:
+    def _begin_loop[T](self, iterator: T) -> T:
         reader = self._begin_read()
         self._cluster.check_caller()
         if self._member is not None:

@@ -1,7 +1,5 @@
 """Sends the records that `Consumer.process` gives up, so that they last long enough to be sent back."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """Turns a consumer's keys and values into the user's types."""
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Sequence
@@ -18,8 +16,8 @@ from walrusmq.runtime.timing import clocks
 MAX_BATCH_S = 0.5
 """A batch ends once its deserializers have run for this long, because no heartbeat is sent meanwhile."""
 
-Deserializer = Callable[[bytes], Any]
-HeaderPairs = Sequence[tuple[str, bytes | None]]
+type Deserializer = Callable[[bytes], Any]
+type HeaderPairs = Sequence[tuple[str, bytes | None]]
 
 
 class LoadingDeserializer(ABC):

@@ -4,8 +4,6 @@ The node remembers the session's partitions, so a request lists only those that 
 cost nothing. The `Fetcher` has one session for each node that it reads from.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from walrusmq.client.consumer.positions import Position
@@ -35,7 +33,7 @@ NOT_SENT = -1
 LAST_VERSION_WITH_NAMES = 12
 """Later versions of Fetch identify topics by id."""
 
-Key = tuple[str, bytes, int]
+type Key = tuple[str, bytes, int]
 """A topic's name and id, and a partition."""
 
 

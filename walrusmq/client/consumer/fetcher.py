@@ -4,8 +4,6 @@ A `Position` holds one partition's offsets and buffered records. The fetcher wor
 loop callback, which adds the changed positions to their leaders' fetch sessions and sends the next requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict

@@ -4,8 +4,6 @@ While a batch gathers, its records are only counted, and stay in their positions
 So a commit, a rebalance, a seek or a cancellation never meets half a batch.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Which batches a consumer skips: transaction markers, and the records of aborted transactions (KIP-98). No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 
@@ -10,7 +8,7 @@ from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM
 
-IsolationLevel = Literal["read_committed", "read_uncommitted"]
+type IsolationLevel = Literal["read_committed", "read_uncommitted"]
 READ_UNCOMMITTED = 0
 READ_COMMITTED = 1
 LEVELS = {"read_committed": READ_COMMITTED, "read_uncommitted": READ_UNCOMMITTED}

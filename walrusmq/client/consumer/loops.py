@@ -1,14 +1,9 @@
 """What ``read`` and ``batches`` return: an iterator that tells its consumer when a loop over it begins."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-class Loop(AsyncIterator[T]):
+class Loop[T](AsyncIterator[T]):
     """Each ``async for`` calls ``begin`` with the generator, and then runs it directly, at no cost for each record."""
 
     def __init__(self, items: AsyncGenerator[T], begin: Callable[[AsyncIterator[T]], object]) -> None:

@@ -3,8 +3,6 @@
 An outage is logged after a few seconds, and stops the consumer after ``unreachable_timeout_ms``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

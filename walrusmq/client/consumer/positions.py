@@ -5,8 +5,6 @@ out* to the user's code. It is then *in progress* until it is *handled* (see ``p
 *committed*. *Markers* are the control batches that end transactions.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator
 from struct import Struct
@@ -43,7 +41,7 @@ _PLACE = Struct(">qi")
 _LAST_DELTA = Struct(">i")
 LAST_DELTA_AT = 23
 
-Sieve = Callable[[TopicPartition, BatchHeader, bytes], bool]
+type Sieve = Callable[[TopicPartition, BatchHeader, bytes], bool]
 """Says whether an unpacked batch may hold a record that a search wants."""
 
 

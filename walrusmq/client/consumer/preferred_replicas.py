@@ -1,7 +1,5 @@
 """The replicas that brokers have told a consumer with a rack to read from, in place of the leaders (KIP-392)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

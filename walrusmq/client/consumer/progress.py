@@ -9,8 +9,6 @@ Nor does leaving a loop mark a record: a ``break`` may come before the work or a
 after a loop, and the first read of a loop, *repeat* the caller's records in progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading
@@ -29,7 +27,7 @@ from walrusmq.client.handlers import (
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.runtime.timing import clocks
 
-Holder = asyncio.Task[Any] | threading.Thread
+type Holder = asyncio.Task[Any] | threading.Thread
 
 THREAD: ContextVar[threading.Thread | None] = ContextVar("thread", default=None)
 """The thread on whose behalf a blocking client runs this task."""

@@ -4,8 +4,6 @@ The `Fetcher` fills each partition's `Position` with batches. The reader takes t
 ``progress`` which records the user's code has received.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

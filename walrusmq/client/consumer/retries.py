@@ -5,8 +5,6 @@ one of a few *places*, and keeps it for a while if it fails. Dead letters then c
 waited out its record's retries, but first attempts go on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

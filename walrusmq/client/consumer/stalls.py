@@ -4,8 +4,6 @@ Each holdup is logged. The member is *stuck*, and leaves its group, only after `
 reading task has crashed. With a limit by default, a record that is merely slow would be repeated forever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

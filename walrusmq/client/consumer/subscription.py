@@ -1,7 +1,5 @@
 """The topics that a consumer subscribes to: by name, and by pattern."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Notices when the topics of a consumer gain partitions, are deleted and created again, or match its pattern."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,15 +4,13 @@ A transaction covers all records that the consumer has returned since its last c
 loop of its own, so each call crosses over to the consumer's loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
 import os
 from collections.abc import Coroutine, Iterable
 from enum import Enum
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from walrusmq.client.consumer.positions import IN_DOUBT, Position
 from walrusmq.client.errors import ClientError, Closed, TransactionAborted
@@ -25,8 +23,6 @@ if TYPE_CHECKING:  # a program that only produces needn't load these modules
 
 CHECK_S = 0.5
 """How often a call into another event loop checks that this loop still runs."""
-
-T = TypeVar("T")
 
 
 class Outcome(Enum):
@@ -190,7 +186,7 @@ class Consumed:
             if position.go_back():
                 fetcher.moved(position)
 
-    async def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         loop = self._reader.loop
         if loop is asyncio.get_running_loop():
             return await work

@@ -1,7 +1,5 @@
 """Tracks which records of a partition are uncommitted, so that an aborted transaction can rewind to them. No I/O."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 MAX_SKIPS = 1000

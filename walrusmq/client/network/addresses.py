@@ -1,7 +1,5 @@
 """Parses ``bootstrap_servers``, in the many ways in which people and tools write broker addresses. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple

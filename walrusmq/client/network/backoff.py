@@ -1,7 +1,5 @@
 """The clients' backoff between retries of a request, up to the request's deadline."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

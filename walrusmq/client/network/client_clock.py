@@ -8,8 +8,6 @@ After a *stall*, which is one very long turn, callers return to the program one 
 A loop with shorter turns is merely *busy*. Heartbeats get through there, and a queue would only starve the callers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from math import inf

@@ -1,14 +1,12 @@
 """The connections of one client: to any node, to a leader, to a coordinator. Keeps the metadata fresh."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
 import ssl
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from walrusmq.client.errors import (
     FORKED,
@@ -64,11 +62,8 @@ NOT_THE_COORDINATOR = frozenset(
 )
 MISSING_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.LEADER_NOT_AVAILABLE})
 
-R = TypeVar("R")
-Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-
-def bounded(method: Method) -> Method:
+def bounded[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
     """Limit a client's method to ``request_timeout_ms`` as a whole, however many requests and retries it needs.
 
     If a broker throttles the client, the time counts from the end of the throttling.
@@ -247,12 +242,12 @@ class Cluster:
         """When the last pause that a broker has asked for ends, by the `ClientClock`."""
         return max((connection.throttled_until for connection in self._connections.values()), default=-math.inf)
 
-    async def ask(self, request: Request[R], *, version: int | None = None) -> R:
+    async def ask[R](self, request: Request[R], *, version: int | None = None) -> R:
         """Ask any node. Raises ConnectError."""
         connection = await self.any_connection()
         return await connection.send(request, self.request_timeout_s, version=version)
 
-    async def retry(self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
+    async def retry[R](self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
         """Call ``attempt``, and retry after a connection error or one of these error codes, until the timeout."""
         backoff = RequestBackoff(self.request_timeout_s)
         while True:
@@ -265,7 +260,7 @@ class Cluster:
                     raise
                 await backoff.wait(what, error)
 
-    async def ask_node(
+    async def ask_node[R](
         self, node_id: int, request: Request[R], *, version: int | None = None, purpose: str = "", wait_s: float = 0
     ) -> R:
         """Ask one node, which may take ``wait_s`` longer than usual. Raises ConnectError."""
@@ -423,7 +418,7 @@ class Cluster:
 
         self._failed.add(timed_out.address)
 
-    def _shared_task(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
+    def _shared_task[R](self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
         """Start a task that several callers may wait for. They all get its error, so asyncio must not log it."""
         task = start_task(work)
         self._tasks.add(task)
@@ -431,7 +426,7 @@ class Cluster:
         task.add_done_callback(lambda _: task.cancelled() or task.exception())
         return task
 
-    async def _join(self, task: asyncio.Task[R]) -> R:
+    async def _join[R](self, task: asyncio.Task[R]) -> R:
         """Wait for shared work. It continues if this caller is cancelled."""
         await asyncio.wait([task])
         if task.cancelled():
@@ -609,7 +604,7 @@ class Cluster:
         if self._coordinators.pop((kind, key), None) is not None:
             self.prefer_another_node()
 
-    async def ask_coordinator(
+    async def ask_coordinator[R](
         self,
         key: str,
         request: Request[R],

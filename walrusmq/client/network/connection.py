@@ -1,7 +1,5 @@
 """One connection to a broker: frames, correlation ids, versions, throttling, and a deadline for each request."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -11,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from socket import gaierror
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from walrusmq.client.errors import ConnectError
 from walrusmq.client.network.client_clock import client_clock
@@ -39,8 +37,6 @@ from walrusmq.runtime.network.sockets import keep_alive
 from walrusmq.runtime.system import system
 from walrusmq.runtime.tls.certificate import WRONG_PURPOSE
 from walrusmq.runtime.work.tasks import start_task
-
-R = TypeVar("R")
 
 MAX_RESPONSE_BYTES = 256 << 20
 """No broker sends a larger frame, except with records. A peer that announces one isn't a broker."""
@@ -231,7 +227,7 @@ class Connection(asyncio.BufferedProtocol):
             await dial(self, host, port, ssl_context, addresses=[self._ip_address])
         except OSError:  # some OSErrors are ValueErrors too, and must not reach the next clause
             raise
-        except (ValueError, OverflowError):  # such as a port out of range
+        except ValueError, OverflowError:  # such as a port out of range
             raise ConnectError(ConnectError.NAME, self.address, "that isn't a valid host name and port") from None
 
     async def _learn_versions(self, timeout_s: float, *, has_tls: bool) -> None:
@@ -323,7 +319,7 @@ class Connection(asyncio.BufferedProtocol):
             raise ConnectError(ConnectError.VERSION, self.address, message + advice)
         return version
 
-    def send(
+    def send[R](
         self,
         request: Request[R],
         timeout_s: float,

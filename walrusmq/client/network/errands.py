@@ -3,12 +3,10 @@
 An *errand* is a piece of such work that gets something for the client, such as metadata or a connection to a node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from walrusmq.client.errors import ClientError, Closed
 from walrusmq.runtime.work.tasks import start_task
@@ -16,12 +14,11 @@ from walrusmq.runtime.work.tasks import start_task
 PAUSE_S = 0.1
 """The delay after a failure."""
 
-Key = TypeVar("Key")
 
 log = logging.getLogger("walrusmq.client")
 
 
-class Errands(Generic[Key]):
+class Errands[Key]:
     """Runs errands concurrently, so that an unreachable node doesn't block the others.
 
     Each errand has a key, and only one errand with that key runs at a time. ``whose`` names the client in the log.

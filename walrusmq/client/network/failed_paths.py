@@ -1,7 +1,5 @@
 """Remembers which addresses have failed, so that a retry can prefer another. No I/O and no clock."""
 
-from __future__ import annotations
-
 from itertools import count
 
 MAX_ADDRESSES = 1000

@@ -3,8 +3,6 @@
 A client that would have to wait for a timer then raises an error instead of hanging.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import BuiltinFunctionType

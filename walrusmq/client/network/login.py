@@ -1,7 +1,5 @@
 """The client's side of SASL: PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628)."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import inspect
@@ -26,7 +24,7 @@ cheaply. With more, it could waste our CPU time.
 """
 NO_CHANNEL_BINDING = b"n,,"
 
-Exchange = Callable[[bytes], Awaitable[bytes]]
+type Exchange = Callable[[bytes], Awaitable[bytes]]
 """Sends one message to the broker, and returns its answer."""
 
 
@@ -36,7 +34,7 @@ class HasToken(Protocol):
     def token(self) -> str | Awaitable[str]: ...
 
 
-TokenProvider = str | Callable[[], str | Awaitable[str]] | HasToken
+type TokenProvider = str | Callable[[], str | Awaitable[str]] | HasToken
 """A bearer token, or a function or object that returns a fresh token for each authentication."""
 
 
@@ -118,7 +116,7 @@ class Login:
             both_nonces = fields[b"r="]
             salt = b64decode(fields[b"s="])
             iterations = int(fields[b"i="])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise LoginFailed("the broker's SCRAM challenge is malformed") from None
         if not both_nonces.startswith(nonce) or iterations not in ITERATIONS:
             raise LoginFailed("the broker's SCRAM challenge is unsafe")

@@ -1,7 +1,5 @@
 """The brokers that a command talks to, together with the way to log in there."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 It also decodes the assignments of a classic group's members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 

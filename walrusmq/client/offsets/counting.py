@@ -4,8 +4,6 @@ Transaction markers and aborted records have offsets too, but consumers never se
 reading the log shows where they are. So short ranges are read, and in long ranges every offset is counted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
@@ -44,7 +42,7 @@ COUNTING = "counting"
 
 log = logging.getLogger("walrusmq.client")
 
-Spans = Mapping[TopicPartition, tuple[int, int]]
+type Spans = Mapping[TopicPartition, tuple[int, int]]
 """The first offset and the end of a range in each partition."""
 
 

@@ -4,11 +4,9 @@ A restore from a backup skips a huge range of offsets, which must not count as l
 between a partition's segments, and WalrusMQ tells them to clients that ask.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
-Gaps = Sequence[tuple[int, int]]
+type Gaps = Sequence[tuple[int, int]]
 """The first offset and the end of each range that lies in no segment of a partition, in order."""
 
 BEHIND_S = 30

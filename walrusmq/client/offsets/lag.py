@@ -4,8 +4,6 @@ A group's topics are those that it has an offset in, or subscribes to. Each of t
 group runs or not. A partition's lag is unknown if it has no leader, or has records but no offset of the group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 

@@ -1,7 +1,5 @@
 """Finding offsets: where partitions and their segments begin and end, and where they were at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 from collections import defaultdict
@@ -28,7 +26,7 @@ EARLIEST = -2
 CONSUMER = -1
 """The replica id that consumers send."""
 
-Moment = str | int | datetime.datetime
+type Moment = str | int | datetime.datetime
 """``"earliest"``, ``"latest"``, or a time: in ms since 1970, or as a datetime."""
 
 

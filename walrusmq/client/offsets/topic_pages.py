@@ -1,7 +1,5 @@
 """Reads the pages of DescribeTopicPartitions, with which WalrusMQ also describes segments, replicas and gaps."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from copy import copy
 
@@ -15,12 +13,12 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
 SEALED_PER_PAGE = 10_000
 """About 400 kB, which a client decodes in 20 ms."""
 
-Ask = Callable[[DescribeTopicPartitionsRequest], Awaitable[DescribeTopicPartitionsResponse]]
+type Ask = Callable[[DescribeTopicPartitionsRequest], Awaitable[DescribeTopicPartitionsResponse]]
 
 
 async def pages(
     request: DescribeTopicPartitionsRequest, ask: Ask
-) -> AsyncGenerator[DescribeTopicPartitionsResponseTopic, None]:
+) -> AsyncGenerator[DescribeTopicPartitionsResponseTopic]:
     """Yield the topics of all pages. A topic may be yielded several times, but each partition once, and whole."""
     request = copy(request)
     if request.sealed_segment_limit < 0:

@@ -6,8 +6,6 @@ The `Producer` adds records, and the `Sender` removes batches. To *place* a reco
 to wait until the topic's metadata is known. An *identity* is an idempotent producer's id and epoch.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections import OrderedDict

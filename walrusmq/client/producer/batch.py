@@ -1,7 +1,5 @@
 """A producer's batches, and the deliveries that report the outcome of each record. No I/O and no clock."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator, Iterable

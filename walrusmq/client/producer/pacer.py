@@ -7,8 +7,6 @@ slow start. So on a fast link, only the size of the buffer limits the producer.
 A task waits between two of its own records, so pacing can't reorder the records of concurrent calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter, deque

@@ -4,8 +4,6 @@ Python needs microseconds to hash a key. So keys of one length can be hashed tog
 integer. A lane has 64 bits, which hold the product of two 32-bit words. A single key is an integer with one lane.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from struct import unpack

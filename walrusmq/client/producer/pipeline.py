@@ -10,8 +10,6 @@ unchanged, and the head is dealt with as if it had been alone. They are sent aga
 its fate is decided. The broker recognizes those that it has stored.
 """
 
-from __future__ import annotations
-
 from walrusmq.client.producer.batch import ANONYMOUS, CLOSED, Answer, Batch, PartitionQueue
 
 MAX_BATCHES_IN_FLIGHT = 5

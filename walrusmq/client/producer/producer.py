@@ -1,7 +1,5 @@
 """The producer: sends records, and reports where they were stored."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
@@ -9,7 +7,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from math import floor
 from types import TracebackType
-from typing import Any, Generic, Self
+from typing import Any, Self
 
 from walrusmq.client.consumer.transactional_offsets import Consumed, GroupConsumer, GroupOffsets, send_back
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
@@ -24,7 +22,7 @@ from walrusmq.client.producer.batch import Delivery, RecordMetadata
 from walrusmq.client.producer.sender import Sender
 from walrusmq.client.producer.transactions import Transaction, Transactions
 from walrusmq.client.producer.unclosed import Watch
-from walrusmq.client.records import HeadersLike, LoadingSerializer, SentK, SentV, as_bytes, encode_headers
+from walrusmq.client.records import HeadersLike, LoadingSerializer, as_bytes, encode_headers
 from walrusmq.client.tracing import Acceptance, Tracer, for_client
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
@@ -42,11 +40,11 @@ RESERVE = 0.25
 MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
 
-Prepared = tuple[int, bytes | None, bytes | None, Headers]
+type Prepared = tuple[int, bytes | None, bytes | None, Headers]
 """A checked record's timestamp, and its serialized key, value and headers."""
 
 
-class Producer(AsyncioOnly, Generic[SentK, SentV]):
+class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
     """Sends records to topics.
 
     >>> async with Producer("localhost:9092") as producer:

@@ -4,8 +4,6 @@ A queue may first need an *identity* (the producer's id and epoch), its topic's 
 to be added to the transaction. An errand gets each of these.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from enum import Enum, auto

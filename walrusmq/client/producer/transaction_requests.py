@@ -5,8 +5,6 @@ In the *first protocol*, the producer adds each partition and group to the trans
 tells the broker which protocol is in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -7,8 +7,6 @@ If a commit times out, the transaction is *in doubt*, and the caller must commit
 automatically only if the transaction has consumers, which learn the outcome from their committed offsets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

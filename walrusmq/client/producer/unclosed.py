@@ -1,7 +1,5 @@
 """Reports the records of a producer that is never closed, and keeps other event loops and processes from using it."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import logging

@@ -1,7 +1,5 @@
 """Requests to a schema registry's REST API: addresses, logins, TLS, limits and errors."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket
@@ -243,7 +241,7 @@ def _answer(status: int, content: bytes) -> Any:
 
     try:
         answer = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         answer = None
     if 200 <= status < 300 and (answer is not None or not content):
         return answer

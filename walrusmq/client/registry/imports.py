@@ -1,7 +1,5 @@
 """Schemas with imports: turns files into a registry's references, and references into a parsed schema."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

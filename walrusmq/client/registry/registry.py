@@ -1,7 +1,5 @@
 """A client for a schema registry: ours, or any other with Confluent's REST API."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Iterable
@@ -20,7 +18,7 @@ NO_VERSION = 40402
 NO_SCHEMA = 40403
 """Values of `RegistryError.code`."""
 
-Version = int | Literal["latest"]
+type Version = int | Literal["latest"]
 
 
 class Reference(NamedTuple):

@@ -1,7 +1,5 @@
 """Reads a schema's file and the files that it imports, for serializers and commands. It never fetches a URL."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64encode

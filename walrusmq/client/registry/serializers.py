@@ -1,7 +1,5 @@
 """Serializers and deserializers that use a schema registry. They use the same wire format as Confluent's."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from os import PathLike

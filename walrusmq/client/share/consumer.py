@@ -1,14 +1,12 @@
 """The share consumer: reads topics as a work queue, and acknowledges each record separately (KIP-932)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from types import TracebackType
-from typing import Any, Generic, Literal, Self
+from typing import Any, Literal, Self
 
 from walrusmq.client.admin.share_groups import find_positions
 from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
@@ -34,7 +32,7 @@ from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.process_calls import ProcessCalls
-from walrusmq.client.records import K, Record, V
+from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
 from walrusmq.client.share.member import ShareMember
@@ -51,7 +49,7 @@ MAX_FAILURES = 10_000
 log = logging.getLogger("walrusmq.client")
 
 
-class ShareConsumer(AsyncioOnly, Generic[K, V]):
+class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
     """A worker in a share group. Any number of workers share the records of the topics, even those of one partition.
 
     >>> async with Producer("localhost:9092") as producer:

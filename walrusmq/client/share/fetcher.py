@@ -5,8 +5,6 @@ used. So we fetch only while a caller waits, from one leader at a time, and only
 ``read_ahead`` has the one exception.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Sets a share group's configs from a `ShareConsumer`'s arguments, and looks up those that it must know."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

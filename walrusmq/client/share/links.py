@@ -1,7 +1,5 @@
 """A share consumer's *links*: its session with each leader, over which its acknowledgements go."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

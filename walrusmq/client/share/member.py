@@ -4,8 +4,6 @@ Several members may read the same partition, so partitions are never revoked. Re
 with the leaders, so they stay valid even if the group drops the member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

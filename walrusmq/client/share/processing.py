@@ -9,8 +9,6 @@ up its deliveries:
 - A job that ends unfinished through no fault of its own is *put back*, which doesn't count as a delivery.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -442,4 +440,4 @@ class Worker(ProcessCall):
 def _is_present(context: Context) -> bool:
     """Whether no context variable has been set since this copy. One job's variables must not reach the next job."""
     present = copy_context()
-    return len(present) == len(context) and all(map(is_, present.values(), context.values()))
+    return len(present) == len(context) and all(map(is_, present.values(), context.values(), strict=False))

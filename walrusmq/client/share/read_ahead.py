@@ -8,8 +8,6 @@ worker dies. So only a program that keeps finishing its jobs quickly reads ahead
 - Jobs wait only beside other first deliveries. So a job that kills its workers costs the others one delivery each.
 """
 
-from __future__ import annotations
-
 QUICK_S = 0.001
 """The longest average time between two jobs that counts as quick."""
 MIN_QUICK_JOBS = 32

@@ -3,8 +3,6 @@
 Each has an *acquisition lock* (KIP-932), until an *acknowledgement* ends it: accept, release, reject or put back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
@@ -16,7 +14,7 @@ from walrusmq.client.encoding import MAX_UNPACKED_BYTES
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.connection import Connection
-from walrusmq.client.records import K, Record, V
+from walrusmq.client.records import Record
 from walrusmq.protocol.errors import CorruptMessage
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
@@ -105,11 +103,11 @@ class AcquisitionLock:
         return f"{self.where} at offset {self.offset}"
 
 
-Job = tuple[Record, AcquisitionLock]
+type Job = tuple[Record, AcquisitionLock]
 """A record before it is deserialized, and its lock."""
 
 
-class ShareRecord(Record[K, V]):
+class ShareRecord[K = bytes, V = bytes](Record[K, V]):
     """A `Record` that a `ShareConsumer` holds until it accepts, releases or rejects it."""
 
     delivery_count: int

@@ -1,7 +1,5 @@
 """Knows from which leader a share consumer can fetch each partition now, and backs off from those that fail."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import cached_property, partial
@@ -21,7 +19,7 @@ LEADERS = -1
 TICK_S = 0.1
 """How often locks are checked, and the backoff for a leader or a partition after an error."""
 
-Leaders = dict[int, "Fetchable"]
+type Leaders = dict[int, Fetchable]
 
 
 class Fetchable(dict[Assigned, TopicPartition]):

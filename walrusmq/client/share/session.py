@@ -3,8 +3,6 @@
 A session lives as long as its connection. When that ends, the leader releases the records that the session holds.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Set
@@ -47,9 +45,9 @@ class Acknowledgement(NamedTuple):
     ack_type: AcknowledgeType
 
 
-Sent = dict[Assigned, list[Acknowledgement]]
+type Sent = dict[Assigned, list[Acknowledgement]]
 """The acknowledgements of one request."""
-Report = Callable[[list[Acknowledgement], ClientError], None]
+type Report = Callable[[list[Acknowledgement], ClientError], None]
 
 
 class ShareSession:

@@ -9,8 +9,6 @@ Other threads reach a client in four ways:
   may take it, since a signal handler that waits for the loop could interrupt it there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import logging
@@ -21,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
 from walrusmq.client.threads.tray import Tray
@@ -34,11 +32,8 @@ LENDING_POLL_S = 0.01
 
 log = logging.getLogger("walrusmq.client")
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
-
-def run_into(future: Future[R], function: Callable[[], R]) -> None:
+def run_into[R](future: Future[R], function: Callable[[], R]) -> None:
     """Run a function, and give its result or its error to the future."""
     try:
         future.set_result(function())
@@ -83,7 +78,7 @@ class ThreadPerFunction(ThreadPoolExecutor):
                 return
         function()
 
-    def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
+    def submit[**P, R](self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
         future: Future[R] = Future()
         future.set_running_or_notify_cancel()
 
@@ -93,7 +88,7 @@ class ThreadPerFunction(ThreadPoolExecutor):
         return future
 
 
-class Call(Generic[R]):
+class Call[R]:
     """A coroutine that another thread waits for.
 
     The wait uses a plain lock, because a Future's internal lock could deadlock with a signal handler.
@@ -134,7 +129,7 @@ class Call(Generic[R]):
         return task is not None and task.done() and not task.cancelled() and task.exception() is None
 
 
-Events = list[tuple[selectors.SelectorKey, int]]
+type Events = list[tuple[selectors.SelectorKey, int]]
 
 
 class SharingSelector(selectors.BaseSelector):
@@ -269,7 +264,7 @@ class ClientThread(LoopThread):
                 " thread: hand the work to another thread, for example through a queue"
             )
 
-    def wait_for(self, call: Call[R], context: contextvars.Context, undo: Callable[[], None] | None = None) -> R:
+    def wait_for[R](self, call: Call[R], context: contextvars.Context, undo: Callable[[], None] | None = None) -> R:
         """Run a call, and return its result.
 
         If Ctrl-C interrupts the wait, the call is cancelled. If the call had already succeeded, ``undo`` is called.

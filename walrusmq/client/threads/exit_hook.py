@@ -1,7 +1,5 @@
 """Sends what the blocking clients still hold when the program ends."""
 
-from __future__ import annotations
-
 import atexit
 import logging
 import sys

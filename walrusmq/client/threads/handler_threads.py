@@ -4,8 +4,6 @@ They belong to a standard pool, so Python waits for running handlers before its 
 once the main thread has ended, and a program may live on in other threads for days. *Late* threads then take over.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -7,8 +7,6 @@ gathered there into the producer. The inbox takes only what the producer has alr
 The program's side takes no lock, because a signal handler may interrupt it, and then flush or close the producer.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import deque
@@ -119,7 +117,7 @@ class DeliveryFuture(Future[RecordMetadata]):
             log.exception("a delivery callback has failed")
 
 
-Entry = tuple[DeliveryFuture, str, int | None, Prepared, tuple[Enqueued, ...], Context | None]
+type Entry = tuple[DeliveryFuture, str, int | None, Prepared, tuple[Enqueued, ...], Context | None]
 """A record's future, topic, partition and content, its caller's `READERS`, and for a tracer the caller's context."""
 
 

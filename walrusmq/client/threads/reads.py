@@ -4,15 +4,13 @@ Single records are deserialized in the program's thread, as it takes them. So no
 deserializer holds up no heartbeat.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import chain
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from walrusmq.client.consumer.consumer import Consumer
 from walrusmq.client.consumer.reader import Following
@@ -27,18 +25,17 @@ from walrusmq.client.threads.client_thread import ClientThread
 from walrusmq.client.threads.tray import Tray
 from walrusmq.runtime.timing import clocks
 
-R = TypeVar("R")
-Step = Callable[[], Awaitable[Record | None]]
+type Step = Callable[[], Awaitable[Record | None]]
 
 
 class Caller(Protocol):
     """A blocking consumer, as its reads see it."""
 
-    def _run(self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R: ...
+    def _run[R](self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R: ...
     def _require_thread(self) -> ClientThread: ...
 
 
-class BlockingLoop(Iterator[R]):
+class BlockingLoop[R](Iterator[R]):
     """The blocking side of a `Loop`: each ``for`` begins a new loop over the same items."""
 
     def __init__(self, begin: Callable[[], Iterator[R]]) -> None:
@@ -53,7 +50,7 @@ class BlockingLoop(Iterator[R]):
         return next(self._latest or iter(self))
 
 
-def steps_of(begin: Callable[[], AsyncIterator[R]]) -> Callable[[], Coroutine[Any, Any, R | None]]:
+def steps_of[R](begin: Callable[[], AsyncIterator[R]]) -> Callable[[], Coroutine[Any, Any, R | None]]:
     """The steps of a loop that begins in the client's thread. Each returns the next item, or None at the end."""
     iterator: AsyncIterator[R] | None = None
 
@@ -76,7 +73,7 @@ class Reads:
         self._last: tuple[threading.Thread, Tray[Record]] | None = None
         """Who has last called `getone`, and the records that follow."""
 
-    def call(self, read: Callable[[], Awaitable[R]]) -> R:
+    def call[R](self, read: Callable[[], Awaitable[R]]) -> R:
         """Run one read. If Ctrl-C keeps its records from reaching the caller, the next read returns them."""
         self._check_caller()
         thread = self._caller._require_thread()
@@ -88,7 +85,7 @@ class Reads:
 
         return self._caller._run(work(), partial(self._consumer._give_back, threading.current_thread()))
 
-    def batches(self, batches: AsyncIterator[R]) -> Iterator[R]:
+    def batches[R](self, batches: AsyncIterator[R]) -> Iterator[R]:
         """One loop over batches."""
         step = steps_of(batches.__aiter__)
         while (batch := self.call(step)) is not None:

@@ -5,16 +5,11 @@ takes back the rest, and counts the others as handed out. So a commit, a rebalan
 finds the same state as if each record had been read by a call.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from walrusmq.runtime.timing import clocks
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 
 class Turn(Protocol):
@@ -23,10 +18,10 @@ class Turn(Protocol):
     turn_ends_at: float
 
 
-class Stock(Protocol[T_co]):
+class Stock[T](Protocol):
     """Where a tray's records come from. Both methods are called in the client's thread."""
 
-    def peek(self) -> Sequence[T_co]:
+    def peek(self) -> Sequence[T]:
         """The records that may be handed out next, one by one."""
         ...
 
@@ -35,7 +30,7 @@ class Stock(Protocol[T_co]):
         ...
 
 
-class Tray(Generic[T]):
+class Tray[T]:
     """The records that follow one read."""
 
     def __init__(self, stock: Stock[T], turn: Turn) -> None:

@@ -1,7 +1,5 @@
 """Runs the handlers of the blocking consumers in the user's threads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect
@@ -9,7 +7,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import wait
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.client.consumer.consumer import Consumer
 from walrusmq.client.errors import Closed, WrongHandler
@@ -22,10 +20,8 @@ from walrusmq.client.threads.client_thread import ClientThread
 from walrusmq.client.threads.handler_threads import HandlerThreads
 from walrusmq.runtime.work.tasks import shielded
 
-R = TypeVar("R")
 
-
-def call_in_thread(call: Callable[[R], object], argument: R) -> None:
+def call_in_thread[R](call: Callable[[R], object], argument: R) -> None:
     """Call a handler or a listener."""
     try:
         result = call(argument)
@@ -63,7 +59,7 @@ class ThreadedHandler(Workplace):
             await shielded(asyncio.wrap_future(future))
         future.result()
 
-    def guard(self, step: Callable[[R], bool]) -> Callable[[R], bool]:
+    def guard[R](self, step: Callable[[R], bool]) -> Callable[[R], bool]:
         state_lock = self._client_thread.state_lock
 
         def guarded(streak: R) -> bool:

@@ -7,8 +7,6 @@ and Bitnami's images, and they all finally call `kafka_server_start`. Any config
 for Kafka is either applied, or makes startup fail with an explanation.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import glob
@@ -333,7 +331,7 @@ def _scram_user(text: str) -> tuple[str, Credential]:
             salted = mechanism.hash_password(given["password"], salt, iterations)
         else:
             salted = base64.b64decode(given["saltedpassword"], validate=True)
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         raise click.UsageError("--add-scram must look like SCRAM-SHA-256=[name=NAME,password=PASSWORD]") from None
     except KafkaError as error:
         raise click.UsageError(f"--add-scram: {error}") from None

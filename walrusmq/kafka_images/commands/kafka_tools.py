@@ -4,8 +4,6 @@ Run as ``python -m walrusmq.kafka_images.commands.kafka_tools NAME ARGUMENTS``. 
 ``walrusmq.cli.kafka_tools``. An unsupported option is an error, never ignored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -3,8 +3,6 @@
 An unsupported command or option is an error, never ignored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The click classes of stand-ins. They name each flag that has no effect."""
 
-from __future__ import annotations
-
 import click
 
 from walrusmq.cli.parsing.commands import Command, Group, tell

@@ -1,7 +1,5 @@
 """A stand-in for ``zookeeper-server-start``. Testcontainers calls it beside Kafka, and may wait for its port."""
 
-from __future__ import annotations
-
 import re
 import socket
 from contextlib import suppress

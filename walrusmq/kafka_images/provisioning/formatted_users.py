@@ -1,7 +1,5 @@
 """The file in which ``kafka-storage format --add-scram`` leaves its users for the first start of the node."""
 
-from __future__ import annotations
-
 import json
 import os
 
@@ -13,7 +11,7 @@ from walrusmq.runtime.text.saved_text import read_text
 #: The name begins with a dot, so that a data folder with only this file still counts as empty.
 NAME = ".formatted-users"
 
-Users = dict[str, list[Credential]]
+type Users = dict[str, list[Credential]]
 
 
 def write(folder: str, users: Users) -> None:

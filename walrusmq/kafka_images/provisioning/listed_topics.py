@@ -1,7 +1,5 @@
 """Creates the topics of ``KAFKA_CREATE_TOPICS``."""
 
-from __future__ import annotations
-
 import logging
 
 from walrusmq.broker.metadata.image import ClusterImage

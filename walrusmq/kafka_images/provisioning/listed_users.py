@@ -5,8 +5,6 @@ so each node records in its data folder which credentials came from its list. A 
 by other means is never removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib
@@ -93,7 +91,7 @@ def _path(settings: Settings) -> str:
 def _stored_hashes(settings: Settings, files: Files) -> set[str]:
     try:
         return set(json.loads(read_whole(files, _path(settings)) or b"[]"))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise SettingError(
             f"{_path(settings)} is damaged: delete it, and then check with `walrusmq users list` who can log in"
         ) from None

@@ -1,7 +1,5 @@
 """Creates the users of ``kafka-storage format --add-scram``."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

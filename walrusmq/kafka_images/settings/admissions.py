@@ -1,7 +1,5 @@
 """The settings that decide who gets past ACLs, logins and TLS, and which of their values admit more clients."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from operator import eq

@@ -1,7 +1,5 @@
 """What Kafka and Redpanda log once they serve. Testcontainers and many scripts wait for one of these texts."""
 
-from __future__ import annotations
-
 #: ``{id}`` stands for the node's id.
 KAFKAS = (
     "Awaiting socket connections on its listeners.",

@@ -1,7 +1,5 @@
 """Reads Kafka's settings from a properties file and from variables, and reports what has become of each."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping
@@ -249,7 +247,7 @@ def is_present(path: str) -> bool:
     """Whether a file with settings is there. Raises SettingError if that can't be told, as in a private folder."""
     try:
         os.lstat(path)
-    except (FileNotFoundError, ValueError):  # no file has a NUL in its name
+    except FileNotFoundError, ValueError:  # no file has a NUL in its name
         return False
     except OSError as error:
         raise unreadable(f"{quote_text(path)}, which may have settings", error) from None

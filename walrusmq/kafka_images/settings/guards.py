@@ -4,8 +4,6 @@ If any source asks for logins, TLS, ACLs or loopback, the merged set-up has that
 may another source let more clients past them. Only our own settings may choose less.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from enum import Flag, auto

@@ -4,8 +4,6 @@ Kafka's settings override these defaults, and so does a volume that is mounted w
 data.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

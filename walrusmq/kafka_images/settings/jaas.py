@@ -3,8 +3,6 @@
 No error repeats any of the text, since it holds passwords.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable

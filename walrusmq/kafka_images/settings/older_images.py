@@ -1,7 +1,5 @@
 """Variables of older images that many services still have: the advertised host and port, and topics to create."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Works out the listeners from Kafka's settings. An invalid list is skipped here, and `Settings.load` reports it."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 If a translation would admit clients that Kafka would have refused, startup fails with a SettingError.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Turns Kafka's controller quorum into ``join``, so that the nodes of one Kafka cluster form one cluster here."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import socket
@@ -104,7 +102,7 @@ def is_own_host(host: str) -> bool:
     """Whether a name or an address is this machine's."""
     try:
         socket.create_server((host, 0)).close()
-    except (OSError, UnicodeError):  # the name is unknown, or another machine's
+    except OSError, UnicodeError:  # the name is unknown, or another machine's
         return False
     return True
 

@@ -4,8 +4,6 @@ The result has Kafka's names and ours, so the other steps translate it like a ``
 authentication and TLS aren't translated, so a set-up that relies on them is refused.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

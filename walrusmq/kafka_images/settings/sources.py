@@ -4,8 +4,6 @@ We can't know which image a service was written for, so the order in which its s
 compares the result with each source.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

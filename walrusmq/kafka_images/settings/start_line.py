@@ -1,7 +1,5 @@
 """Reads the arguments of ``kafka-server-start``: a file, and ``--override``. Both win over ``KAFKA_*`` variables."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Turns Kafka's properties and variables, and our container image's defaults, into settings for `Settings.load`."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Chooses the data folder in a container, so that the records are on the user's volume if there is one."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -156,7 +154,7 @@ def keep_stored_ids(setup: KafkaSetup, folder: str) -> None:
     """
     try:
         stored = json.loads(read_text(os.path.join(folder, IDENTITY_NAME))) if folder == image.DATA_FOLDER else None
-    except (OSError, ValueError):  # the folder is new, or the node will say what is wrong with it
+    except OSError, ValueError:  # the folder is new, or the node will say what is wrong with it
         return
 
     for name, key in (("node.id", "node_id"), ("broker.id", "node_id"), ("cluster.id", "cluster_id")):

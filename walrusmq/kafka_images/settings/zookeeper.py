@@ -5,8 +5,6 @@ our image, such brokers join broker 1, which exists whether the ids begin at 0 o
 be one of several is refused, so that it doesn't silently run alone.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Callable
@@ -174,5 +172,5 @@ def _number(text: str) -> int:
 def _exists(host: str) -> bool:
     try:
         return bool(socket.getaddrinfo(host, None))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False

@@ -10,8 +10,6 @@ if many files have read errors, or if the probe fails too.
 A disk that is only *slow* stays in service. Every timeout that waits for a disk grows with it: see `scaled_timeout_s`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

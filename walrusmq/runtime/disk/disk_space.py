@@ -1,7 +1,5 @@
 """The one rule for how full a disk is. Nodes act on it, and /readyz, the overview page and ``doctor`` report it."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from walrusmq.runtime.disk.files import Files

@@ -3,8 +3,6 @@
 Paths are absolute strings, sizes and positions are bytes. All calls may raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -20,7 +18,7 @@ CLOSED_MODE = 0o700
 Deeper folders have `FOLDER_MODE`, so that a ``chmod`` of the closed ones also opens the partitions that come later.
 """
 
-Buffer = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 
 
 class Files(Protocol):

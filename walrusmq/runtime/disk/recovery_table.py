@@ -11,8 +11,6 @@ cluster also reports the loss. Each kind of file has its own evidence of what wa
 to `judge`.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 

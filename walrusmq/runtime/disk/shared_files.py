@@ -4,12 +4,10 @@ Windows refuses to replace or remove a file that is being read, and to open a fi
 Such conflicts are brief, so on Windows a refused call is retried. On other systems a refusal is final.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 
 from walrusmq.runtime.system import system
 
@@ -17,11 +15,10 @@ from walrusmq.runtime.system import system
 MAX_PAUSES = 200
 PAUSE_S = 0.01
 
-AnyPath = str | os.PathLike[str]
-Result = TypeVar("Result")
+type AnyPath = str | os.PathLike[str]
 
 
-def when_free(path: AnyPath, call: Callable[[], Result]) -> Result:
+def when_free[Result](path: AnyPath, call: Callable[[], Result]) -> Result:
     """Make a call that uses this file, and on Windows retry while the file is busy. Raises the call's OSError."""
     for _ in range(MAX_PAUSES if system.has_exclusive_files else 0):
         try:

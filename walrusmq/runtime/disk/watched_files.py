@@ -1,19 +1,15 @@
 """Wraps `Files` to record which calls are running and which have failed, so that ``disk_health`` can check them."""
 
-from __future__ import annotations
-
 import errno
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from walrusmq.runtime.disk.files import FOLDER_MODE, Buffer, Files
 from walrusmq.runtime.disk.whole_files import UNFINISHED
 from walrusmq.runtime.timing import clocks
-
-T = TypeVar("T")
 
 NOT_THE_DISKS_FAULT = frozenset({
     errno.ENOSPC, errno.EDQUOT,
@@ -68,7 +64,7 @@ class WatchedFiles:
             is_write = is_write or error.errno == errno.EROFS  # every file is opened for writing
             self.failures.append(Failure(name, path, error.strerror or str(error), is_write))
 
-    def _watch(self, name: str, path: str, is_write: bool, call: Callable[..., T], *arguments: Any) -> T:
+    def _watch[T](self, name: str, path: str, is_write: bool, call: Callable[..., T], *arguments: Any) -> T:
         number = next(self._numbers)
         self.under_way[number] = Call(name, path)
         try:
@@ -81,7 +77,7 @@ class WatchedFiles:
         finally:
             del self.under_way[number]
 
-    def _sync(self, name: str, path: str, call: Callable[[T], None], argument: T) -> None:
+    def _sync[T](self, name: str, path: str, call: Callable[[T], None], argument: T) -> None:
         began_s = clocks.steady_s()
         self._watch(name, path, True, call, argument)
         self.recent_syncs_s.append(clocks.steady_s() - began_s)

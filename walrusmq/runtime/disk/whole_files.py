@@ -1,7 +1,5 @@
 """Reads and writes that continue after a partial result, and atomic replacement of files by write, sync and rename."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

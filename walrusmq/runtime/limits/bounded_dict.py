@@ -1,16 +1,10 @@
 """A dict with a limit, for caches and for whatever is remembered about an unlimited number of clients."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, MutableMapping
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class BoundedDict(MutableMapping[K, V]):
+class BoundedDict[K, V](MutableMapping[K, V]):
     """Evicts the entries that were set or used longest ago. The newest stays, even if it alone exceeds the limit.
 
     Args:

@@ -1,7 +1,5 @@
 """A rate limit for log lines, so that a flood of events doesn't fill the log."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -3,8 +3,6 @@
 Only `walrusmq serve` changes process-wide settings. An embedded Node leaves them as they are.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 

@@ -1,7 +1,5 @@
 """Network addresses: how they are written, and whether they are loopback addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import NamedTuple
 
@@ -11,7 +9,7 @@ MAX_PORT = 65_535
 #: The port on which clients expect a schema registry.
 REGISTRY_PORT = 8081
 
-HostPort = tuple[str, int]
+type HostPort = tuple[str, int]
 #: The variables in which programs usually look for their brokers.
 BOOTSTRAP_VARIABLES = (
     "KAFKA_BOOTSTRAP_SERVERS",

@@ -4,15 +4,13 @@ Windows takes two seconds to report a closed port. So there, a socket that conne
 give up at the first refusal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from walrusmq.runtime.network.address import is_loopback
 from walrusmq.runtime.network.resolver import resolve, resolve_blocking
@@ -32,10 +30,6 @@ class Closable(Protocol):
     """A socket, or a connection of a higher layer."""
 
     def close(self) -> None: ...
-
-
-Target = TypeVar("Target")
-Opened = TypeVar("Opened", bound=Closable)
 
 
 async def dial(
@@ -78,7 +72,7 @@ def dial_blocking(host: str, port: int, timeout_s: float) -> socket.socket:
     raise most_telling(errors)
 
 
-async def first_to_connect(
+async def first_to_connect[Target, Opened: Closable](
     targets: Sequence[Target],
     connect: Callable[[Target], Coroutine[Any, Any, Opened]],
     combine: Callable[[list[BaseException]], BaseException],
@@ -122,7 +116,7 @@ def _has_succeeded(attempt: asyncio.Task[Any]) -> bool:
     return attempt.done() and not attempt.cancelled() and attempt.exception() is None
 
 
-def _close_unused(attempt: asyncio.Task[Opened]) -> None:
+def _close_unused[Opened: Closable](attempt: asyncio.Task[Opened]) -> None:
     if _has_succeeded(attempt):
         attempt.result().close()
 

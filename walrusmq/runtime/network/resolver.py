@@ -1,14 +1,12 @@
 """DNS lookups that block neither the event loop, nor its executor, nor the exit of the process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.runtime.network.address import is_ip_address
 from walrusmq.runtime.work.daemon_threads import try_to_start
@@ -18,8 +16,7 @@ LOOKUP_TIMEOUT_S = 12.0
 MAX_ADDRESSES = 32
 """The most addresses of one name that are dialed. They may all be dialed at once."""
 
-T = TypeVar("T")
-Timeout = Callable[[float], AbstractAsyncContextManager[object]]
+type Timeout = Callable[[float], AbstractAsyncContextManager[object]]
 
 _running: dict[Hashable, Future[Any]] = {}
 """The lookups in progress. Callers share them, so a hanging name server costs only one thread for each name."""
@@ -49,7 +46,7 @@ def is_dns_outage(error: OSError) -> bool:
     return not isinstance(error, socket.gaierror) or error.errno == socket.EAI_AGAIN
 
 
-async def look_up(ask: Callable[[str], T], host: str, limit: Timeout = asyncio.timeout) -> T:
+async def look_up[T](ask: Callable[[str], T], host: str, limit: Timeout = asyncio.timeout) -> T:
     """Run a blocking lookup on a daemon thread, for at most `LOOKUP_TIMEOUT_S`. Raises OSError."""
     try:
         async with limit(LOOKUP_TIMEOUT_S):
@@ -58,7 +55,7 @@ async def look_up(ask: Callable[[str], T], host: str, limit: Timeout = asyncio.t
         raise socket.gaierror(socket.EAI_AGAIN, "the name server doesn't answer") from None
 
 
-def _join_or_start(ask: Callable[[str], T], host: str) -> Future[T]:
+def _join_or_start[T](ask: Callable[[str], T], host: str) -> Future[T]:
     key = os.getpid(), ask, host  # a forked child doesn't inherit the threads
     answer = Future[T]()
     answer.set_running_or_notify_cancel()  # now no caller can cancel it for the others

@@ -3,8 +3,6 @@
 A socket's *twin* listens on the same port with IPv6: on ::1, so that ``localhost`` works, or on all interfaces.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

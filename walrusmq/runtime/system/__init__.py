@@ -10,8 +10,6 @@ No real Mac or Windows has run this code, so each fact about them names its sour
 Linux: see tests/support/profiles.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """What WalrusMQ needs from an operating system. The default implementations suit a system that lacks the feature."""
 
-from __future__ import annotations
-
 import selectors
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext

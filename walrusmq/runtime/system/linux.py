@@ -1,7 +1,5 @@
 """Linux. The files under /proc are described in proc(5), and the sockets' options in tcp(7) and socket(7)."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os
@@ -67,7 +65,7 @@ class Linux(Posix):
             import ctypes
 
             statx = ctypes.CDLL(None).statx
-        except (ImportError, AttributeError, OSError):
+        except ImportError, AttributeError, OSError:
             return 0
         found = ctypes.create_string_buffer(STATX_BYTES)
         if statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, found):
@@ -103,7 +101,7 @@ class Linux(Posix):
             return all(
                 int(Path(f"/proc/sys/net/core/{which}mem_max").read_text()) >= size_bytes for which in ("r", "w")
             )
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def send_unpaced(self, connection: socket.socket) -> None:
@@ -117,7 +115,7 @@ class Linux(Posix):
     def unacknowledged_bytes(self, connection: socket.socket) -> int:
         try:
             count = fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4))
-        except (OSError, ValueError):  # the socket has just been closed, or a sandbox lacks the call
+        except OSError, ValueError:  # the socket has just been closed, or a sandbox lacks the call
             return 0
         return int.from_bytes(count, sys.byteorder)
 

@@ -1,7 +1,5 @@
 """Reads Linux's tables of routes and TCP sockets in /proc/net, and finds the process that holds a socket."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """macOS. Paths that begin with bsd/ are in the source of its kernel, XNU."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -3,8 +3,6 @@
 It uses the C modules beneath those two, which mocks, pyfakefs and gevent leave alone.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """What Linux and macOS have in common. Any other POSIX system gets only this."""
 
-from __future__ import annotations
-
 import array
 import contextlib
 import fcntl
@@ -146,7 +144,7 @@ class Posix(System):
         arrived = array.array("i", [0])
         try:
             fcntl.ioctl(connection.fileno(), termios.FIONREAD, arrived)
-        except (OSError, ValueError):  # the socket has just been closed
+        except OSError, ValueError:  # the socket has just been closed
             return 0
         return arrived[0]
 
@@ -199,7 +197,7 @@ class _Terminal:
             if (self._is_terminal and not self._claim_terminal()) or not select.select([STDIN], [], [], 0)[0]:
                 return None
             return os.read(STDIN, size_bytes)
-        except (OSError, termios.error):  # the input is closed, or the terminal is gone
+        except OSError, termios.error:  # the input is closed, or the terminal is gone
             return b""
 
     def _claim_terminal(self) -> bool:

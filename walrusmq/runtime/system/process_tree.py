@@ -1,7 +1,5 @@
 """A child process that can be signalled or killed in an instant, with all the processes that it has started."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

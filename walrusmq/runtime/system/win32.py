@@ -1,7 +1,5 @@
 """The functions of Windows' C libraries that Python doesn't offer, among them stand-ins for those that ``os`` lacks."""
 
-from __future__ import annotations
-
 import sys
 
 if sys.platform == "win32":  # elsewhere this module is empty

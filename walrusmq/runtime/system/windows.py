@@ -4,8 +4,6 @@
 This module can be imported anywhere, so that the tests can run it on Linux with a stand-in for ``win32``.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

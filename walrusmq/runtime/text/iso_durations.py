@@ -1,7 +1,5 @@
 """Reads durations of ISO 8601, such as ``P1DT2H30M``. As in Java, there are no months or years."""
 
-from __future__ import annotations
-
 import re
 
 _NUMBER = r"([0-9]+(?:[.,][0-9]*)?|\.[0-9]+)"

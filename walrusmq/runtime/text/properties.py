@@ -1,7 +1,5 @@
 """Parses Java's properties files. Errors never quote a line, because it may hold a password."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterator
 

@@ -4,8 +4,6 @@ Every file and stream of lines that users give us goes through `LineSplitter`, o
 Single values go through `unquoted`, and paths through `expand_path`.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 from collections.abc import Iterator

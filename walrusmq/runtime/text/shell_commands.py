@@ -4,8 +4,6 @@ A command stands between backticks, and bash, dash and zsh read it alike. `comma
 path. Whoever shows a text calls `aim`, which gives its commands the cluster's address.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Sequence
@@ -21,7 +19,7 @@ CLUSTER_COMMANDS = re.compile(
 )
 """Matches the start of a command that takes ``--bootstrap``."""
 
-Word = str | os.PathLike[str]
+type Word = str | os.PathLike[str]
 
 _PLAIN = re.compile(r"(?!=)[A-Za-z0-9_@%+=:,./-]+")  # zsh replaces =ls with the path of ls
 _WORD = r"""(?>[^\s'"`]|'[^'`]*+'|"[^"`]*+")++"""

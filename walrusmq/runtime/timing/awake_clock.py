@@ -6,8 +6,6 @@ safe wherever waiting longer is safe. A node must not use it for its own lease, 
 that lease expire during the pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable

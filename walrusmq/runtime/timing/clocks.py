@@ -20,8 +20,6 @@ Write ``clocks.steady_s()``, and don't import a clock by its name or make it a d
 it here, for all modules. Most clocks are Python's own functions, so reading one costs no call of ours.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from importlib.machinery import BuiltinImporter

@@ -8,27 +8,24 @@ alternate slices. Callbacks finish work that a client already waits for, such as
 large requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.runtime.timing import clocks
 
 logger = logging.getLogger("walrusmq.time_slicer")
 
-T = TypeVar("T")
 
 #: How long all queued work together may hold one iteration of the event loop.
 SLICE_S = 0.004
 #: How long new work may run before it waits for a slice. Most work is done by then.
 FIRST_S = 0.0005
 
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 """Work in steps of a few microseconds each. The generator's return value is the result."""
 
 
@@ -92,7 +89,7 @@ class TimeSlicer:
         await ready
         self._ends_s = self.clock() + SLICE_S
 
-    async def each(self, things: Iterable[T]) -> AsyncIterator[T]:
+    async def each[T](self, things: Iterable[T]) -> AsyncIterator[T]:
         """Iterate over the items, yielding to the loop whenever the time is up."""
         clock = self.clock
         ends_s = self.deadline()
@@ -102,7 +99,7 @@ class TimeSlicer:
                 await self.next()
                 ends_s = self._ends_s
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Run the steps and return their result, yielding to the loop whenever the time is up."""
         clock = self.clock
         ends_s = self.deadline()
@@ -166,7 +163,7 @@ class TimeSlicer:
                 return
 
 
-def run_to_end(steps: Steps[T]) -> T:
+def run_to_end[T](steps: Steps[T]) -> T:
     """Run a few steps without yielding, and return their result."""
     while True:
         try:
@@ -176,6 +173,6 @@ def run_to_end(steps: Steps[T]) -> T:
             return result
 
 
-def batches(things: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+def batches[T](things: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     """Split the items into batches of the given size."""
     return (things[start : start + size] for start in range(0, len(things), size))

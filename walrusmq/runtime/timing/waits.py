@@ -1,7 +1,5 @@
 """Cheap waiting at scale: deferred responses, and deadlines that don't each need a timer."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Callable

@@ -6,8 +6,6 @@
 - ``certificate`` reads names and dates, and ``keystores`` reads PKCS #12.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -1,7 +1,5 @@
 """Reads the names and the dates of a certificate (RFC 5280). It verifies nothing: OpenSSL does that."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from datetime import UTC, datetime
@@ -59,7 +57,7 @@ def read_certificate(der: bytes) -> Certificate:
         _serial, _algorithm, issuer, validity, subject, *_ = _fields(der)
         not_before, not_after = _elements(validity.content)
         return Certificate(_name(subject), _time_s(not_before), _time_s(not_after), _name(issuer))
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise ValueError("it can't be read as a certificate") from None
 
 
@@ -67,7 +65,7 @@ def public_key(der: bytes) -> bytes:
     """A certificate's public key with its algorithm, in DER. Raises ValueError."""
     try:
         _serial, _algorithm, _issuer, _validity, _subject, key, *_ = _fields(der)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise ValueError("it can't be read as a certificate") from None
     return key.whole
 
@@ -82,7 +80,7 @@ def host_names(der: bytes) -> list[str]:
             elif name.tag == _IP_ADDRESS:
                 names.append(str(ipaddress.ip_address(name.content)))
         return names
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise ValueError("its host names can't be read") from None
 
 
@@ -90,7 +88,7 @@ def excludes_clients(der: bytes) -> bool:
     """Whether a certificate is known to have an extended key usage without clientAuth."""
     try:
         usages = [_dotted(usage.content) for usage in _extension_items(der, _EXTENDED_KEY_USAGE)]
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return False  # whether such a certificate can be used is for OpenSSL to say
     return bool(usages) and _CLIENT_AUTH not in usages
 

@@ -7,8 +7,6 @@ Here, a *record* is a TLS record, and *the protocol* is the application's. The *
 water* mark (SO_RCVLOWAT) is how many bytes must arrive before the kernel wakes the loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

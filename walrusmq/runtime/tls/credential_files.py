@@ -1,7 +1,5 @@
 """Reads and checks the files that the ``ssl.*`` settings name. Errors name the setting and the cure."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

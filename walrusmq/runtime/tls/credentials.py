@@ -1,7 +1,5 @@
 """The TLS contexts of a port or a client, from a certificate, its key and the trusted CAs."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

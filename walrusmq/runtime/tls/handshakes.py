@@ -1,7 +1,5 @@
 """Accepts and opens TLS connections, within limits, and says why a handshake has failed."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

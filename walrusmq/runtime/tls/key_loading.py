@@ -5,8 +5,6 @@
 - If the PEM files have broken since they were loaded, their last good content goes through a temporary file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Turns a PKCS #12 keystore or truststore into PEM text, in memory. It needs the extra ``certificates``."""
 
-from __future__ import annotations
-
 import logging
 import warnings
 

@@ -1,7 +1,5 @@
 """Threads for slow work, paced so that they don't starve the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging
@@ -13,7 +11,7 @@ from functools import partial
 from heapq import heappop, heappush
 from importlib import import_module
 from threading import Event
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing import clocks
@@ -23,9 +21,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.segments")
 
-T = TypeVar("T")
 
-Client = tuple[int, int]
+type Client = tuple[int, int]
 """A client's address and connection."""
 
 BUSY_S = 0.001
@@ -104,7 +101,7 @@ class Background:
         self._outcomes: deque[tuple[int, Any, BaseException | None]] = deque()
         self._is_work_due = self._is_report_due = False
 
-    def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue `work`. The future gets its result or exception. Cancelling it drops work that hasn't begun."""
         if self._executor is None:
             from concurrent.futures import ThreadPoolExecutor
@@ -206,7 +203,7 @@ class BackgroundPool:
         """A future that is done once all work queued so far is."""
         return asyncio.gather(*(thread.drained() for thread in self._threads if thread.is_busy))
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Run work that has no key, after all work queued so far."""
         await self.drained()
         return await self._threads[0].run(work)
@@ -234,7 +231,7 @@ class FairThreads:
         self._period_ends_s = 0.0
         self._executor: ThreadPoolExecutor | None = None
 
-    def run(self, client: Client, work: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
+    def run[T](self, client: Client, work: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
         """Queue `work` after the client's earlier functions. `done` gets its result or exception later, on the loop."""
         waiting = self._waiting.get(client)
         if waiting is None:

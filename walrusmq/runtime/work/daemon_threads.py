@@ -1,7 +1,5 @@
 """Starts the threads of short functions, also while the program is exiting."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ is in that group too. It does two things that this process can't:
 - If this process is killed, the guard's input closes, and it kills the command with all its descendants.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -1,7 +1,5 @@
 """An event loop in its own thread. The blocking clients and the test kit's nodes run in such loops."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import selectors

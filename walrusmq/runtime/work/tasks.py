@@ -1,14 +1,10 @@
 """Background tasks: long-running ones that must be cancelled, and short ones that end by themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 MAX_SHIFT_S = 0.02
 """How much `aligned_delay_s` changes a pause, at most."""
@@ -24,7 +20,7 @@ def aligned_delay_s(interval_s: float) -> float:
     return interval_s - max(-shift_s, min(late_s, shift_s))
 
 
-def start_task(work: Coroutine[Any, Any, T], name: str | None = None) -> asyncio.Task[T]:
+def start_task[T](work: Coroutine[Any, Any, T], name: str | None = None) -> asyncio.Task[T]:
     """Like ``asyncio.create_task``, but the work never begins before the event loop's next iteration.
 
     Our callers rely on that, for example to store the task first. A program's task factory, such as
@@ -62,7 +58,7 @@ async def first_of(*work: Coroutine[Any, Any, None]) -> None:
             raise outcome
 
 
-async def shielded(future: asyncio.Future[T]) -> T:
+async def shielded[T](future: asyncio.Future[T]) -> T:
     """Wait for a future's result. Cancelling the caller doesn't cancel the future.
 
     Since Python 3.14, `asyncio.shield` logs a traceback if the future fails later, even if its error is handled.
@@ -125,17 +121,17 @@ class SharedWork:
     def __init__(self) -> None:
         self._in_flight: dict[Hashable, asyncio.Task[Any]] = {}
 
-    async def outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def outcome[T](self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
         return await shielded(self.task(of, work))
 
-    async def fresh_outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def fresh_outcome[T](self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Like `outcome`, but from a run that begins after this call. A run in progress is waited for first."""
         if (earlier := self._in_flight.get(of)) is not None:
             await asyncio.wait([earlier])
         return await self.outcome(of, work)
 
-    def task(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+    def task[T](self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
         """The run in progress, or a new one. The caller must not cancel it."""
         task = self._in_flight.get(of)
         if task is None or task.done():  # a finished task stays listed for one more loop iteration

@@ -10,21 +10,17 @@ A `RetryPolicy` delays failed items in one of two ways:
   Each one that succeeds releases the next, so the backlog drains at full speed once the store is back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from heapq import heappop, heappush
 from itertools import count
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from walrusmq.runtime.limits.log_budget import LogBudget
 from walrusmq.runtime.timing.backoff import Backoff
 from walrusmq.runtime.work.tasks import Tasks
-
-Item = TypeVar("Item", bound=Hashable)
 
 #: How many tracebacks a queue logs in one period of its `LogBudget`: in all, and for one type of exception.
 FAILURE_LINES = 5
@@ -43,7 +39,7 @@ class RetryPolicy(NamedTuple):
 DEFAULT_RETRY_POLICY = RetryPolicy(1.0, 30.0)
 
 
-class WorkQueue(Generic[Item]):
+class WorkQueue[Item: Hashable]:
     """A priority queue without duplicates, and its workers. An item that is added while it runs will run again.
 
     If ``work`` returns, the queue forgets the item. If it raises, the queue logs the traceback and retries the item.

@@ -3,8 +3,6 @@
 A function that reads takes the data and a position, and returns the next position with its result.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 

@@ -3,8 +3,6 @@
 The *writer* is the schema that encoded the data, and the *reader* is the schema that must decode it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from walrusmq.schemas.avro.model import NO_DEFAULT, Field, Type

@@ -7,8 +7,6 @@ In the generated code, ``at`` is the position in ``data``, and ``size`` its leng
 ``building`` the conversions to a class. A function returns its value and the next position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from types import NoneType

@@ -4,8 +4,6 @@ The generated code writes a value of the usual class to ``out`` at once. It firs
 which converts or refuses it, or to ``unions``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from functools import partial
 from typing import Any

@@ -7,8 +7,6 @@ A function is compiled at its first call, and covers only a few types. So a reco
 uses, a recursive type needs no care, and no call of ``compile`` holds the GIL for more than a few milliseconds.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

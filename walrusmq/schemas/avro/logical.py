@@ -3,8 +3,6 @@
 As the specification says, a logical type that is unknown or malformed counts as its underlying type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
@@ -93,7 +91,7 @@ def from_json(name: str, value: Any) -> Any:
     parse, example = _TYPED[family_of(name)]
     try:
         parsed = parse(value)  # type: ignore[operator]
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         raise Mismatch(f"{shown(value)} is no {name}, such as {example!r}") from None
     if family_of(name) == "timestamp" and parsed.tzinfo is None:
         raise Mismatch(f"{shown(value)} needs a time zone, as in {example!r}")
@@ -120,7 +118,7 @@ def storing(name: str, type_: Type) -> Callable[[Any], Any]:
 def _since_epoch(unit: timedelta, moment: datetime) -> int:
     try:
         return ((moment if moment.tzinfo else moment.astimezone()) - _EPOCH) // unit
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise Mismatch(f"{moment} needs a time zone") from None
 
 
@@ -175,7 +173,7 @@ def _uuid(stored: str | bytes) -> UUID | str | bytes:
 def _date(stored: int) -> date | int:
     try:
         return date.fromordinal(_EPOCH_DAY + stored)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return stored
 
 

@@ -1,7 +1,5 @@
 """Finds the fields whose logical types differ between two schemas. A registry's verdict ignores them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from walrusmq.schemas.avro.compatibility import Comparison, is_promoted

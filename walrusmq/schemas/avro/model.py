@@ -1,7 +1,5 @@
 """The types that an Avro schema consists of."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

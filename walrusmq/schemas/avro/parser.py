@@ -1,7 +1,5 @@
 """Checks an Avro schema's text, and builds its types."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Prints Avro types as Java does. Look-ups compare this text, and a schema's GUID is a hash of the text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

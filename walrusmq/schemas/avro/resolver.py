@@ -4,8 +4,6 @@ As there, only the value at hand must fit: a union's branch or a symbol that the
 So the decoder keeps a `Mismatch` from here, and raises it when it reaches such a value.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re
@@ -22,7 +20,7 @@ from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
 from walrusmq.schemas.mismatch import Mismatch
 
-Step = Callable[[Any], Any]
+type Step = Callable[[Any], Any]
 
 _BINARY = ("decimal", "big-decimal", "duration")
 """The logical types whose bytes are no text, and mean nothing without their type."""

@@ -1,7 +1,5 @@
 """Implements the `Schema` interface for Avro."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from copy import copy
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Chooses the branch of a union for a value: the first that fits and loses nothing, as fastavro does."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks and converts what a program gives for a type. The generated code calls this for all but the usual values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from functools import lru_cache

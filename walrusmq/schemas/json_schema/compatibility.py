@@ -8,8 +8,6 @@ values:
 - A ``oneOf`` may gain or widen a branch, even if a value could then fit two.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -23,8 +21,8 @@ from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.json_text import shown, step_to
 from walrusmq.schemas.limits import MAX_PROBLEMS, LimitExceeded
 
-_Problems = Iterator[Problem]
-_Parts = Sequence[Node]
+type _Problems = Iterator[Problem]
+type _Parts = Sequence[Node]
 """Schemas that a value must all satisfy, as in ``allOf``."""
 
 _ONLY = {kind: Node(type=[kind]) for kind in ("null", "boolean", "integer", "number", "string", "array", "object")}

@@ -3,8 +3,6 @@
 A ``$ref`` leads into its own document, into one of the references, or to a draft's meta-schema. Nothing is fetched.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

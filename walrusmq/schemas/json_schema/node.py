@@ -1,7 +1,5 @@
 """A `Node` is a JSON subschema that the ``linker`` has normalized, for validation and for compatibility checks."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any
 

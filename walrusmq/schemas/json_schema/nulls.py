@@ -1,7 +1,5 @@
 """Leaves out the fields of objects that are None, where the schema allows no null. That is how JSON says "optional"."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from walrusmq.schemas.json_schema.node import Node

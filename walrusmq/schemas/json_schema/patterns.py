@@ -1,7 +1,5 @@
 """Regular expressions from schemas. ``re`` can't be interrupted, so they run in ``regex``, which has a timeout."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import TYPE_CHECKING
@@ -74,7 +72,7 @@ class Matcher:
         try:
             if self._left_s > 0:
                 return compiled(pattern).search(text, timeout=self._left_s, concurrent=True) is not None
-        except (TimeoutError, MemoryError, RuntimeError):
+        except TimeoutError, MemoryError, RuntimeError:
             self._left_s = 0
         finally:
             self._left_s -= clocks.thread_cpu_s() - started_s

@@ -1,7 +1,5 @@
 """Implements the `Schema` interface for JSON Schema."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from contextlib import suppress
@@ -109,7 +107,7 @@ class JsonSchema(Schema):
             drop_refused_nulls(value, [self._root], Validation(MAX_STEPS))
         try:
             return write(value, ",", ":")
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             _check_is_json(value, self._path, 0)
             raise
 

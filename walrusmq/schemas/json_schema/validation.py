@@ -5,8 +5,6 @@ visited uses up part of a `Budget`. No library that we know can be stopped like 
 for any amount of work.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable, Iterator
 from fractions import Fraction as Ratio
@@ -68,7 +66,7 @@ class _Failure:
         return f"{value} breaks {self.keyword}" + ("" if isinstance(wanted, Node) else f": {shown(wanted)}")
 
 
-_Check = Callable[["Validation", Any], _Failure | None]
+type _Check = Callable[[Validation, Any], _Failure | None]
 
 
 class Validation:

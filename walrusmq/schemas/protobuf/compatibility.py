@@ -1,7 +1,5 @@
 """Whether one Protobuf schema reads the data of another. Fields are compared by number and by their wire form."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

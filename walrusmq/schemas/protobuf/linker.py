@@ -1,7 +1,5 @@
 """Resolves a descriptor's imports, type names and custom options, and has the library validate it."""
 
-from __future__ import annotations
-
 import importlib
 import re
 from collections import Counter
@@ -161,7 +159,7 @@ def link(file: Any, imports: dict[str, Any], names: Names, custom_options: list[
 def _load(pool: Any, file: Any, imports: dict[str, Any]) -> None:
     try:
         pool.AddSerializedFile(file.SerializePartialToString())
-    except (TypeError, ValueError):  # Retry with a repaired copy. That is slow to make, and few files need it.
+    except TypeError, ValueError:  # Retry with a repaired copy. That is slow to make, and few files need it.
         try:
             pool.AddSerializedFile(loadable(file, imports).SerializePartialToString())
         except (TypeError, ValueError) as error:
@@ -177,7 +175,7 @@ def _interpret(option: Option, scope: str, names: Names, pool: Any) -> None:
         ]
         known = with_extensions(type(option.target)(), pool)
         text_format.Merge(option._replace(path=path).as_text_format(), known, descriptor_pool=pool)
-    except (KeyError, TypeError, ValueError, text_format.ParseError):
+    except KeyError, TypeError, ValueError, text_format.ParseError:
         parts = [{"name_part": part.strip("()"), "is_extension": part.startswith("(")} for part in option.path]
         option.target.uninterpreted_option.add(name=parts, aggregate_value=option.value)
     else:

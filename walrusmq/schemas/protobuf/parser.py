@@ -3,8 +3,6 @@
 We don't use ``protoc``, because it reads imports from disk, and its wheel pins the version of ``protobuf``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple

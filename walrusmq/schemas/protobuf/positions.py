@@ -8,8 +8,6 @@ entry, but Java's clients count only the messages that the text declares. So the
 declares the entry explicitly, or if no nested message follows the map.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import Any

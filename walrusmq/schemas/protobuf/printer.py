@@ -3,8 +3,6 @@
 Type names are normalized, so that a schema prints the same whether it arrived as text or as a descriptor.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Converts between Protobuf and the values that objects' fields have: bytes, numbers, enums, datetimes and None."""
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, timedelta
 from enum import Enum

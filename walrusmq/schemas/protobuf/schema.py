@@ -3,8 +3,6 @@
 ``positions`` explains a message's *position*, and why clients disagree about counting a map's *entry*.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Mapping
@@ -299,7 +297,7 @@ def _parsed(text: str) -> Parser:
         parser = Parser("")
         try:
             parser.file.ParseFromString(base64.b64decode(text))
-        except (ValueError, DecodeError):
+        except ValueError, DecodeError:
             raise InvalidSchema("neither .proto text nor a FileDescriptorProto in base64") from None
         return parser
     parser = Parser(text)

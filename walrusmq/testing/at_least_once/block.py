@@ -1,7 +1,5 @@
 """The ``with`` block of ``assert_at_least_once``, in the test's process. ``commit_check`` does the work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ The check passes only after it has seen each step: the group reads, the test sen
 nothing is committed while that is held back, the output is stored, the records are committed, and no output follows.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable
@@ -376,5 +374,5 @@ def _value(value: bytes | None) -> str:
 def _first_value(batches: bytes) -> str:
     try:
         return _value(next(record.value for batch in decode_batches(batches) for record in batch.records))
-    except (KafkaError, StopIteration):  # it is corrupt, or its codec isn't installed
+    except KafkaError, StopIteration:  # it is corrupt, or its codec isn't installed
         return f"a batch of {len(batches)} bytes"

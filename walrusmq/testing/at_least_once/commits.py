@@ -1,7 +1,5 @@
 """Recognizes a group's commits among the requests: plain ones, transactional ones, and a share group's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

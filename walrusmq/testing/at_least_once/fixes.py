@@ -1,7 +1,5 @@
 """What a failed check tells a service that commits too early, depending on its client library."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

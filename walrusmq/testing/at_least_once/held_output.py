@@ -8,8 +8,6 @@ and so look safe. A retriable error frees the connection. If the test has chosen
 once. Otherwise they get it after a limited wait, if another request waits behind them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Notices output that a service writes after it has committed all its input, for ``assert_at_least_once``."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

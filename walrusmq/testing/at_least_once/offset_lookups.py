@@ -1,7 +1,5 @@
 """Remembers ListOffsets requests, which show a consumer's ``auto.offset.reset``, for ``assert_at_least_once``."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context

@@ -4,8 +4,6 @@ After each kill, the service starts again, and all earlier inputs must get resul
 blamed on the right kill.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager

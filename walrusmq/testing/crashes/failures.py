@@ -1,7 +1,5 @@
 """The words of a crash test's verdicts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from signal import Signals

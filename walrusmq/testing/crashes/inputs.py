@@ -4,8 +4,6 @@ Inputs are numbered from 1. One without a result is *overtaken* once a later inp
 that one was sent after the last restart. Until then, the service may simply not have reached it.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from statistics import median

@@ -1,7 +1,5 @@
 """Checks the arguments of a crash test, and what the test's functions return."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
@@ -23,7 +21,7 @@ REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
 MAX_KILLS = 10_000
 """That takes hours, and the inputs of all kills stay in memory."""
 
-PathLike = str | os.PathLike[str]
+type PathLike = str | os.PathLike[str]
 
 
 @dataclass(frozen=True, slots=True)

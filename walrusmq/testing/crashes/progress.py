@@ -1,7 +1,5 @@
 """Says what a crash test is doing, because it takes a minute or two."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """The random moments of a crash test. A seed repeats them."""
 
-from __future__ import annotations
-
 from random import Random
 
 MIN_SPAN_S = 0.3

@@ -1,7 +1,5 @@
 """One run of a service, from its start to its kill. It sees the service's requests in the nodes' threads."""
 
-from __future__ import annotations
-
 import threading
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The values that a crash test exchanges with the brokers' process."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from signal import Signals

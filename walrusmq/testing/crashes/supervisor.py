@@ -1,7 +1,5 @@
 """Runs the service of a crash test from the brokers' process, and sends its inputs."""
 
-from __future__ import annotations
-
 import copy
 import os
 import shutil

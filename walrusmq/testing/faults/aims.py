@@ -1,7 +1,5 @@
 """Aims a fault at some requests of its type: those of one topic, partition, group or client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from copy import copy
 from typing import Any, NamedTuple
@@ -46,7 +44,7 @@ TOPIC_LISTS = ("topic_data", "topics", "topic_names", "v3_and_below_topics")
 PARTITION_LISTS = ("partition_data", "partitions", "partition_indexes")
 INDEXES = ("index", "partition", "partition_index")
 
-Chooses = Callable[[str, int | None], bool]
+type Chooses = Callable[[str, int | None], bool]
 """Chooses parts of a request, by topic and partition. The partition is None if the request names whole topics."""
 
 

@@ -1,7 +1,5 @@
 """Injects the faults that a test plans with ``fail``, ``delay`` and ``drop_connection``, by wrapping handlers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import difflib
@@ -32,9 +30,9 @@ AS_HEARTBEATS: dict[str, Callable[[int], bool]] = {
     "LeaveGroup": lambda epoch: epoch < 0,
 }
 """Lets a fault for a classic group request also hit ConsumerGroupHeartbeat, whose member epoch shows its purpose."""
-Handler = Callable[[Any, Any], Any]
+type Handler = Callable[[Any, Any], Any]
 """A request handler. A fault's *effect* runs in its place, and gets the handler, request, context and `FaultPlan`."""
-Watcher = Callable[[Handler, Any, Context], Any]
+type Watcher = Callable[[Handler, Any, Context], Any]
 """Gets each request before the faults do, with the function that serves it."""
 
 

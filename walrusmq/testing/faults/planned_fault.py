@@ -1,7 +1,5 @@
 """The `Fault` that a test gets from ``fail``, ``delay`` or ``drop_connection``. ``injection`` injects it."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any, Literal

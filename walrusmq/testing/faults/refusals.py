@@ -3,12 +3,10 @@
 The request isn't carried out. If the fault is aimed at some of its topics or partitions, the others are served.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.refused_responses import IDENTIFYING, UNKNOWN_NUMBERS, ErrorResults
@@ -27,8 +25,6 @@ from walrusmq.protocol.messages.metadata import MetadataResponse
 from walrusmq.protocol.packed import EncodedElement
 from walrusmq.runtime.timing.time_slicer import run_to_end
 from walrusmq.testing.faults.aims import Chooses, fetch_offsets, part_of, topic_name
-
-T = TypeVar("T")
 
 #: Unlike an ACL's denial, an injected error also names the member, and has no offsets.
 MEMBER_FIELDS = frozenset({"member_id", "group_instance_id"})
@@ -145,7 +141,7 @@ def _index_of(answer: PartitionData | EncodedElement) -> int:
     return int.from_bytes(answer[:4]) if isinstance(answer, EncodedElement) else answer.partition_index
 
 
-def changed(part: T, **fields: object) -> T:
+def changed[T](part: T, **fields: object) -> T:
     """A copy of a response's part, with other values. The node may share the original between responses."""
     part = copy(part)
     for name, value in fields.items():

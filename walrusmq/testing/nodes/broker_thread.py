@@ -1,7 +1,5 @@
 """The thread and event loop in which one test node runs. A test can pause the loop, or cut its network links."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
@@ -10,14 +8,13 @@ import threading
 import weakref
 from collections.abc import Coroutine, Set
 from concurrent.futures import Future, wait
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.runtime.work.loop_thread import LoopThread, RealTimeLoop
 from walrusmq.testing.errors import Forked
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 RESPONSE_TIMEOUT_S = 60.0
 """The timeout for each call into the thread. Calls take milliseconds unless the machine is busy."""
@@ -78,18 +75,18 @@ class BrokerThread(LoopThread):
             self._thread.start()
         self.result(self._has_loop)
 
-    def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
+    def submit[T](self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
         """Run a coroutine in the thread, and return a future for its result. Raises Forked."""
         if self.is_forked:
             coroutine.close()
             raise Forked
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the thread, and return its result. Raises Forked and TimeoutError."""
         return self.result(self.submit(coroutine))
 
-    def result(self, future: Future[T]) -> T:
+    def result[T](self, future: Future[T]) -> T:
         """Wait for something that the thread does. Cancels it and raises TimeoutError if it takes too long."""
         if not wait([future], RESPONSE_TIMEOUT_S).done:
             future.cancel()

@@ -1,7 +1,5 @@
 """The broker's clock. It shows the real time, whatever a test does to Python's clock, until the test advances it."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable
 

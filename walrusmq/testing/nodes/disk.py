@@ -1,7 +1,5 @@
 """The disk of a broker whose data lasts as long as its test."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

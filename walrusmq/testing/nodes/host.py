@@ -1,11 +1,9 @@
 """A *host* imitates one node's machine: a thread, a disk and ports. Its node can be killed and started again."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.node import Node
@@ -27,7 +25,6 @@ from walrusmq.testing.strict.strictness import TIMING, Strictness
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 ANY_PORT = "127.0.0.1:0"
 DEFAULTS = {
@@ -162,7 +159,7 @@ class Host:
         if not self.is_on:
             raise RuntimeError(f"this broker was {self._exit_reason}: call restart() first")
 
-    def ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
+    def ask[T](self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in the node's thread, and return its result. Raises RuntimeError if it can't answer."""
         node = self.node
         self.check_is_awake()

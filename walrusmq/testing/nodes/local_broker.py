@@ -1,9 +1,7 @@
 """A broker in a thread of this process. The child process runs one for each `Broker`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.broker.node import Node
 from walrusmq.client.metadata import TopicPartition
@@ -18,8 +16,6 @@ from walrusmq.testing.strict.delays import Choice, chosen_delays
 from walrusmq.testing.strict.strictness import Strictness
 
 __tracebackhide__ = True
-
-T = TypeVar("T")
 
 
 class LocalBroker(LocalControls):
@@ -135,12 +131,12 @@ class LocalBroker(LocalControls):
         self._host.check_is_awake()
         return self._hosts
 
-    def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
+    def _ask[T](self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         if self._host.is_starting:
             self._network.serving()
         return self._host.ask(question)
 
-    def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _run[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return self._ask(lambda _: work())
 
     def _leaders(self, wanted: Wanted) -> Mapping[TopicPartition, Host | None]:

@@ -1,13 +1,11 @@
 """A cluster with a thread of this process for each node. The child process runs one for each `Cluster`."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, ExitStack
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.broker.node import Node
 from walrusmq.client.metadata import TopicPartition
@@ -40,7 +38,6 @@ from walrusmq.testing.wire import OverTheWire
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 SHOWN_SHORTAGES = 3
 NOT_RUNNING = "this cluster isn't running: use it in a with block, or call start() first"
@@ -298,10 +295,10 @@ class LocalCluster(LocalControls):
             time.sleep(POLL_S)
         raise TimeoutError(f"this cluster has elected no controller within {FAILOVER_TIMEOUT_S:g} s")
 
-    def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
+    def _ask[T](self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         return self._controller().ask(question)
 
-    def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _run[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return self._check_is_running().run(work())
 
     def _servers_for(self, topic: str) -> str:

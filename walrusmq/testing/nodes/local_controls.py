@@ -4,15 +4,13 @@ Each node runs in a `Host`, which has its own thread. A method works by running 
 thread of the right node, such as a partition's leader.
 """
 
-from __future__ import annotations
-
 import time
 from abc import abstractmethod
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from typing import Any, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.groups.share.share_state import ShareState
@@ -56,14 +54,13 @@ from walrusmq.testing.strict.delays import delays_named
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 FAILOVER_TIMEOUT_S = 30.0
 """How long a call waits for a new leader or controller. That takes a few seconds unless the machine is busy."""
 
-Wanted = Callable[[TopicImage, int], bool]
+type Wanted = Callable[[TopicImage, int], bool]
 """Chooses partitions, by their topic and index."""
-Question = Callable[[Services, Partition], Awaitable[T]]
+type Question[T] = Callable[[Services, Partition], Awaitable[T]]
 """Runs on a partition's leader."""
 
 
@@ -114,7 +111,7 @@ class LocalControls(Contents):
         """The hosts that a fault can hit. Raises RuntimeError if there is none."""
 
     @abstractmethod
-    def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
+    def _ask[T](self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine on a node that knows the latest metadata, and return its result."""
 
     @abstractmethod
@@ -489,7 +486,7 @@ class LocalControls(Contents):
 
         return self._ask_leaders(own_id, wanted)
 
-    def _ask_leaders(self, question: Question[T], wanted: Wanted) -> dict[TopicPartition, T]:
+    def _ask_leaders[T](self, question: Question[T], wanted: Wanted) -> dict[TopicPartition, T]:
         """Ask the leader of each partition. While a partition moves or fails over, wait for its next leader."""
         self._settle_markers()
 
@@ -557,13 +554,15 @@ def named(topic_partition: TopicPartition) -> str:
     return f"{topic_partition.topic}/{topic_partition.partition}"
 
 
-async def _answers(question: Question[T], partitions: Sequence[TopicPartition], node: Node) -> dict[TopicPartition, T]:
+async def _answers[T](
+    question: Question[T], partitions: Sequence[TopicPartition], node: Node
+) -> dict[TopicPartition, T]:
     """The answers for those of the partitions that this node leads, and is ready to serve."""
     answers = {}
     for topic_partition in partitions:
         if (partition := node.led.get(*topic_partition)) is not None:
             try:
                 answers[topic_partition] = await question(node.services, partition)
-            except (NotLeaderOrFollower, NotCoordinator, CoordinatorLoadInProgress):
+            except NotLeaderOrFollower, NotCoordinator, CoordinatorLoadInProgress:
                 continue  # the caller asks again
     return answers

@@ -1,7 +1,5 @@
 """Drops log records that would only mislead the reader of a test's report."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager

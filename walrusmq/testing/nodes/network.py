@@ -1,7 +1,5 @@
 """The hosts of one cluster, and the links between them. A single broker has a network of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,7 +9,7 @@ from walrusmq.testing.nodes.logs import without_logs, without_logs_of_kills
 
 __tracebackhide__ = True
 
-Link = frozenset[Host]
+type Link = frozenset[Host]
 """The two hosts that a link connects."""
 
 

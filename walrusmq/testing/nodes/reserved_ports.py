@@ -1,7 +1,5 @@
 """Picks free ports for a test's broker, and keeps other tests from getting them while that broker is down."""
 
-from __future__ import annotations
-
 import socket
 
 from walrusmq.runtime.network.address import Address

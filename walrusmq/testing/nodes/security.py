@@ -1,7 +1,5 @@
 """The users, TLS and ACLs of a broker or cluster, and the configuration that each client library needs for them."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterable, Mapping

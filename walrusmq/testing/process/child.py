@@ -6,8 +6,6 @@ One thread writes the messages, and another reads them. So Ctrl-C in a caller ne
 child can ask for the test's time even while the test is blocked.
 """
 
-from __future__ import annotations
-
 import atexit
 import glob
 import itertools

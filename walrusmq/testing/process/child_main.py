@@ -3,8 +3,6 @@
 It serves the calls of its parent, the test's process, and cleans up when the parent is gone.
 """
 
-from __future__ import annotations
-
 import gc
 import glob
 import io

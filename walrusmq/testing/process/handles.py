@@ -2,8 +2,6 @@
 
 # mypy: disable-error-code="no-any-return"
 
-from __future__ import annotations
-
 import logging
 import os
 import sys
@@ -11,7 +9,7 @@ import weakref
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from walrusmq.runtime.system.piped_process import working_folder
 from walrusmq.runtime.timing.clocks import SystemClock
@@ -24,17 +22,15 @@ from walrusmq.testing.process.messages import InheritedState, Reference
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
-Recipe = tuple[str, dict[str, Any]]
+type Recipe = tuple[str, dict[str, Any]]
 """``broker`` or ``cluster``, and its arguments."""
 
 _logger = logging.getLogger("walrusmq")
 _handles: weakref.WeakValueDictionary[Reference, Handle[Any]] = weakref.WeakValueDictionary()
 
 
-class Handle(Generic[T_co]):
+class Handle[T_co]:
     """Forwards calls to one object in the child, which keeps the object for as long as the handle exists."""
 
     def __init__(self, recipe: Recipe | None = None) -> None:
@@ -134,7 +130,7 @@ class _Forwarder:
         return self.__look_up(name)
 
 
-def handle_of(result: T) -> Handle[T]:
+def handle_of[T](result: T) -> Handle[T]:
     """Give a result its true type: an object that stays in the child has come back as a handle."""
     assert isinstance(result, Handle), "`Hosted` keeps objects of this type"
     return result

@@ -1,7 +1,5 @@
 """The objects that the child process keeps for its parent, and the calls that the parent can make on them."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import os

@@ -3,8 +3,6 @@
 They use two pipes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import IntEnum
 from io import FileIO

@@ -4,8 +4,6 @@ Tests mock ``time.sleep``, ``threading.Thread`` and much of ``asyncio``, freeze 
 into greenlets. The C modules ``_thread`` and ``_queue`` keep working through all of that.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from _queue import Empty, SimpleQueue
@@ -13,11 +11,10 @@ from _thread import start_new_thread
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from types import ModuleType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 YIELD_S = 0.01
 """The longest time for which a wait keeps other greenlets from having their turn."""
@@ -44,7 +41,7 @@ def sleep(seconds: float) -> None:
             SimpleQueue().get(timeout=seconds)
 
 
-def receive(queue: SimpleQueue[T], timeout_s: float) -> T:
+def receive[T](queue: SimpleQueue[T], timeout_s: float) -> T:
     """The next item of a queue. Raises Empty. Time in which this process is suspended doesn't count."""
     step_s = YIELD_S if _has_greenlets() else SIGNAL_CHECK_S
     for _ in range(1 + int(timeout_s / step_s)):
@@ -69,7 +66,7 @@ def running_library() -> ModuleType | None:
     return asyncio if asyncio is not None and asyncio._get_running_loop() is not None else None
 
 
-class InThread(Generic[T]):
+class InThread[T]:
     """Calls a function in a new thread. A coroutine on asyncio or on trio awaits this for the result."""
 
     def __init__(self, function: Callable[..., T], *arguments: object) -> None:

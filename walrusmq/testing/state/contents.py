@@ -1,10 +1,8 @@
 """Lets a test inspect the records and consumer groups of any broker."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, Literal, NamedTuple, TypeVar, overload
+from typing import Any, Literal, NamedTuple, overload
 
 from walrusmq.client import RecordMetadata
 from walrusmq.client.admin.descriptions import OPEN_STATES
@@ -18,11 +16,10 @@ from walrusmq.testing.waits import Waits
 
 __tracebackhide__ = True
 
-T = TypeVar("T")
 
 OWN_CLIENT_ID = "walrusmq-testing"
 """The client id of this package's own requests."""
-View = Literal["read_committed", "read_uncommitted", "aborted"]
+type View = Literal["read_committed", "read_uncommitted", "aborted"]
 
 
 class Span(NamedTuple):
@@ -96,7 +93,7 @@ class Contents(Waits):
         """Where each partition of the users' topics begins and ends."""
 
     @abstractmethod
-    def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _run[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in this object's thread, and return its result."""
 
     def _servers_for(self, topic: str) -> str:

@@ -1,7 +1,5 @@
 """Inspects and disrupts groups through their coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 

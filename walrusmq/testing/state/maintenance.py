@@ -3,8 +3,6 @@
 To *seal* a partition's open segment is to close it for writes, and begin a new segment.
 """
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition

@@ -3,8 +3,6 @@
 A Fetch request names no group. So it is matched with a member by its client id and its partitions.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -1,7 +1,5 @@
 """Reads records straight from the broker's logs, so that no fault can affect the read."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

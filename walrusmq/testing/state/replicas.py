@@ -1,7 +1,5 @@
 """Finds out why a test cluster isn't fully replicated yet, for ``wait_for_copies``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Set
 
 from walrusmq.broker.handlers.context import Services

@@ -1,7 +1,5 @@
 """Inspects and disrupts share groups: what their coordinator has stored, and the locks that the leaders keep."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.groups.share.share_group import ShareGroup

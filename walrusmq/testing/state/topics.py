@@ -1,7 +1,5 @@
 """Creates and deletes topics, and deletes quotas, directly inside a test node, where no planned fault applies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Disrupts transactions through their coordinator."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,10 +1,8 @@
 """What the checks for lost records need of a broker or cluster. `LocalControls` provides and documents it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from walrusmq.broker.groups.share.share_state import ShareState
 from walrusmq.client.consumer.isolation import IsolationLevel
@@ -14,8 +12,6 @@ from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.faults import injection
 from walrusmq.testing.results import Group
 from walrusmq.testing.state.contents import Span
-
-T = TypeVar("T")
 
 
 class Watchable(Protocol):
@@ -44,7 +40,7 @@ class Watchable(Protocol):
 
     def _only_check(self) -> AbstractContextManager[None]: ...
 
-    def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T: ...
+    def _run[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> T: ...
 
     def _servers_for(self, topic: str) -> str: ...
 

@@ -1,7 +1,5 @@
 """The names of a strict broker's delays, which of them a broker has, and what code should do about each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple

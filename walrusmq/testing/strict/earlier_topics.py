@@ -1,7 +1,5 @@
 """Turns a response about topics into the one that a broker gives which hasn't learned of their latest change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -53,7 +51,7 @@ class Topic:
         return entry_class(name=self.name, topic_id=self.id, partitions=partitions)
 
 
-Earlier = Mapping[str, Topic | None]
+type Earlier = Mapping[str, Topic | None]
 """The topics whose change doesn't show yet. A new topic has None."""
 
 

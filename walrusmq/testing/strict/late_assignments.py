@@ -3,8 +3,6 @@
 Kafka must first store where the group begins in those partitions. The node's settings cause the other delays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from functools import partial
 from typing import TYPE_CHECKING, Any

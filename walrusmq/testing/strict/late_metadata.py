@@ -8,8 +8,6 @@ requests for the controller, such as CreateTopics, see a change at once. Any oth
 - or else waits until the delay is over, as it would on a slow broker. A deleted topic's records can't be served.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Container, Iterable

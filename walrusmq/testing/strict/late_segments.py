@@ -1,7 +1,5 @@
 """Seals a segment as Kafka does: when a record arrives that is too late or too large for it, and before that record."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.segments.rollover_reason import RolloverReason

@@ -1,7 +1,5 @@
 """Holds back what Kafka writes only after it has answered: a transaction's markers, and the replicas of ``acks=1``."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """What a test broker accepts, and Kafka 4.4 refuses with its default settings."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -1,7 +1,5 @@
 """What a strict broker has delayed or refused, and what any other has let pass although Kafka wouldn't."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Notes the records that a strict broker may delete at once, because their timestamps are beyond the retention."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header

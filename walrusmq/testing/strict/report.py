@@ -1,7 +1,5 @@
 """Puts the brokers' notes into pytest's report: with the test that fails, or in one section at the end."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence

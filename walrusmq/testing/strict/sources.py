@@ -1,7 +1,5 @@
 """Who decides whether a test broker is strict, and in which order."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from walrusmq.testing.strict.delays import Choice, Delay, chosen_delays

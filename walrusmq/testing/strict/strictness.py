@@ -1,7 +1,5 @@
 """The settings and the watchers with which a test broker imitates Kafka's delays and limits."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from functools import partial
 from types import CoroutineType

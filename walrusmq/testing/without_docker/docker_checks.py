@@ -4,8 +4,6 @@ Only the questions that such checks ask get an answer, and only after Docker has
 Docker then fails, and says why.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Runs Kafka's tools for a container's ``exec``."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

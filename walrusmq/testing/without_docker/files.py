@@ -1,7 +1,5 @@
 """Lets the broker find the files that a test mounts or copies into its container, such as certificates."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

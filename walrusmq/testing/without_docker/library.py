@@ -1,7 +1,5 @@
 """Changes testcontainers, so that containers of Kafka and Redpanda use a `LocalContainer`. Others keep Docker."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import shlex
@@ -128,7 +126,7 @@ def _starting_brokers(start_in_docker: Callable[[Any], Any]) -> Callable[[Any], 
         container.__class__ = _without_docker(original)
         try:
             return WithoutDocker.start(container)
-        except (NeedsDocker, ValueError):  # ValueError is for a setting that the broker doesn't support
+        except NeedsDocker, ValueError:  # ValueError is for a setting that the broker doesn't support
             WithoutDocker.stop(container)
             container.__class__ = original
             container._container = None

@@ -1,7 +1,5 @@
 """Stands for Docker's container object, which tests get from ``get_wrapped_container``."""
 
-from __future__ import annotations
-
 import io
 import posixpath
 import secrets

@@ -1,7 +1,5 @@
 """Gives each port of a container a port on this machine's loopback address."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ The script never runs, because it would change this machine instead of a contain
 variable, or is known to do no more than start the server, or is refused.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Ends pytest's report with the number of brokers, so that a run that has skipped all Kafka tests gets noticed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The life of a group, in virtual time."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

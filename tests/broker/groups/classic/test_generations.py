@@ -1,7 +1,5 @@
 """The rebalances, sessions and deadlines of a classic group, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 from support.coordinators.group_driver import REBALANCE_MS, SESSION_MS, Driver
 

@@ -1,7 +1,5 @@
 """Random schedules of a group in virtual time: members come, go, crash, stall and commit, and the disk fails."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Where clients are told to reach each node."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 
 import pytest

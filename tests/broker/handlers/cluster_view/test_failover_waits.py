@@ -1,7 +1,5 @@
 """Metadata is held back while a failover is under way, and only then."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A cache that is valid until the cluster image changes."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.cluster_view.image_cache import ImageCache
 from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage

@@ -1,7 +1,5 @@
 """The leader, replicas and in-sync replicas that clients see for a partition."""
 
-from __future__ import annotations
-
 from walrusmq.broker.handlers.cluster_view.addresses import NOBODY, leader_of
 from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
 from walrusmq.broker.metadata.image import ClusterImage

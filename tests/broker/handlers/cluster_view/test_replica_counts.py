@@ -1,7 +1,5 @@
 """What counts as lacking replicas."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What a former leader or coordinator does with admin requests, leaves and commits."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every request needs the rights that it needs in Kafka, directly and through the gateway."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -80,7 +78,7 @@ async def test_odd_requests_without_rights_are_answered_and_change_nothing(
                 if getattr(request, "acks", 1):
                     await wire.receive(request, version)
                     continue
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 assert API_BY_KEY[key].name in BEFORE_LOGIN, request
             wire.writer.close()
             wire = await guest(getattr(node, way))

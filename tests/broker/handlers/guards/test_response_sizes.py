@@ -1,7 +1,5 @@
 """Requests that ask for the same large item many times: responses are limited and don't block other clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Quotas slow clients down, directly and through the gateway, whether or not they obey."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

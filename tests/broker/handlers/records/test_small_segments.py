@@ -1,7 +1,5 @@
 """One Fetch reads several small segments."""
 
-from __future__ import annotations
-
 from support.nodes.embedded import Wire, fetch
 from support.nodes.embedded_clusters import roll
 from support.nodes.replicated_topic import replicated_topic

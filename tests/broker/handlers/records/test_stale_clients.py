@@ -1,7 +1,5 @@
 """A former leader serves the clients that still come to it, and redirects only those that take it well."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from itertools import count
@@ -34,7 +32,7 @@ from walrusmq.segments.rollover_reason import RolloverReason
 
 pytestmark = [pytest.mark.medium, pytest.mark.asyncio(loop_scope="module")]
 
-Nodes = tuple[Node, Node, Node]
+type Nodes = tuple[Node, Node, Node]
 SETTINGS: dict[str, Any] = {
     **LONG_LEASES,
     "fsync": "never",

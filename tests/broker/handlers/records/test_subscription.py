@@ -1,7 +1,5 @@
 """What a node keeps between a consumer's fetches saves work, and never changes or delays an answer."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from collections.abc import AsyncIterator
@@ -45,8 +43,8 @@ PARTITIONS = 3
 ROUNDS = 80
 VERSIONS = 12, 16, 4, 18, 11, 7, 13
 
-Key = tuple[str | bytes, int]
-Answers = dict[Key, PartitionData]
+type Key = tuple[str | bytes, int]
+type Answers = dict[Key, PartitionData]
 
 
 def answers_in(response: Any) -> Answers:

@@ -1,7 +1,5 @@
 """The choice of a group protocol, the protocol of KIP-848, and subscriptions by pattern."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

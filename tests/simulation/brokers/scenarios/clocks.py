@@ -1,7 +1,5 @@
 """Scenarios in which wall clocks are wrong for a moment."""
 
-from __future__ import annotations
-
 from simulation.brokers.plan import EXPIRING
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.wrong_clocks import GOES_ON, HOUR_MS, all_goes_on, with_wrong_clocks

@@ -1,7 +1,5 @@
 """Scenarios in which disks hang, fail, fill up, or go back to a snapshot."""
 
-from __future__ import annotations
-
 import errno
 
 from simulation.brokers.disk import TOPICS

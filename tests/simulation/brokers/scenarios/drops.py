@@ -1,7 +1,5 @@
 """Scenarios in which an open segment drops a follower, or a node stops."""
 
-from __future__ import annotations
-
 from simulation.brokers.clients import IdempotentProducer
 from simulation.brokers.machine import Machine
 from simulation.brokers.scenarios.links import expect

@@ -4,8 +4,6 @@ The *members* are the nodes that replicate the segment. A *closer* is a member t
 and proposes the seal. A *witness* is a member that must have every acknowledged record (see `failover_end`).
 """
 
-from __future__ import annotations
-
 from simulation.brokers.clients import IdempotentProducer, Producer
 from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS

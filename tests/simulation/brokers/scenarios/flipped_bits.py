@@ -1,7 +1,5 @@
 """Scenarios in which a log is damaged on one disk, just before a consumer or a restarting node reads it."""
 
-from __future__ import annotations
-
 import errno
 import re
 

@@ -1,7 +1,5 @@
 """Scenarios in which processes get no CPU for a while."""
 
-from __future__ import annotations
-
 from simulation.brokers.machine import Machine
 from simulation.brokers.pauses import pause_together
 from simulation.brokers.scene import SCRIPT, Scene, scenario

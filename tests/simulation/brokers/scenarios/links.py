@@ -1,7 +1,5 @@
 """Scenarios in which the links between nodes are full, flap, or let only some packets through."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import permutations

@@ -1,7 +1,5 @@
 """Scenarios in which a partition may have lost the marker of a transaction, but has its records."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

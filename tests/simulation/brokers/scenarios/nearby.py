@@ -1,7 +1,5 @@
 """Scenarios for readers on a follower."""
 
-from __future__ import annotations
-
 from simulation.brokers.racks import NO_STARVING
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.transactions import SECOND_PROTOCOL, TransactionalProducer

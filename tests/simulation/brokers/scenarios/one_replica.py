@@ -1,7 +1,5 @@
 """Scenarios with a replication factor of 1, where no other replica can make up for a mistake."""
 
-from __future__ import annotations
-
 import errno
 import re
 

@@ -1,7 +1,5 @@
 """Scenarios in which the holders of a sealed segment change, through compaction or a repair."""
 
-from __future__ import annotations
-
 from copy import copy
 
 from simulation.brokers.machine import Machine

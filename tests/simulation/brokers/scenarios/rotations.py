@@ -1,7 +1,5 @@
 """Scenarios without faults, in which leadership moves from node to node."""
 
-from __future__ import annotations
-
 from simulation.brokers.careless import healthy_turmoil
 from simulation.brokers.questions import Questions
 from simulation.brokers.scene import Scene, scenario

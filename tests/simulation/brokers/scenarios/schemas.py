@@ -1,7 +1,5 @@
 """Scenarios in which the schema registry's leader fails."""
 
-from __future__ import annotations
-
 from simulation.brokers.machine import Machine
 from simulation.brokers.registry import TOPIC as SCHEMAS
 from simulation.brokers.scene import Scene, scenario

@@ -1,7 +1,5 @@
 """Scenarios in which syncs take up to just under ``disk.timeout.ms``."""
 
-from __future__ import annotations
-
 from simulation.brokers.plan import COMPACTED
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.slow_disks import NEVER_STUCK, SlowDisks

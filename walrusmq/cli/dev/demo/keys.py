@@ -1,7 +1,5 @@
 """Reads single keys from a terminal, or one on each line of a pipe."""
 
-from __future__ import annotations
-
 import os
 
 from walrusmq.runtime.system import system

@@ -1,7 +1,5 @@
 """Runs the demo: kills and restarts nodes on request, and says what the cluster does about it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The demo's producer and consumer group. Each record has a number, so a missing one would be noticed."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json
@@ -81,5 +79,5 @@ def _number_in(value: bytes | None) -> int | None:
     """The sequence number in a demo record, or None for a record that the user has sent."""
     try:
         return int(json.loads(value or b"")["number"])
-    except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+    except ValueError, TypeError, KeyError, OverflowError, RecursionError:
         return None

@@ -1,7 +1,5 @@
 """The strategies that a group's leader uses to assign partitions to members. No I/O."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Mapping
 from itertools import cycle
@@ -19,11 +17,11 @@ class Subscription(NamedTuple):
     instance_id: str | None = None
 
 
-Members = Mapping[str, Subscription]
+type Members = Mapping[str, Subscription]
 """Keyed by member id."""
-Counts = Mapping[str, int]
+type Counts = Mapping[str, int]
 """The number of partitions of each topic."""
-Assignment = dict[str, list[TopicPartition]]
+type Assignment = dict[str, list[TopicPartition]]
 
 
 def by_range(members: Members, counts: Counts) -> Assignment:

@@ -1,7 +1,5 @@
 """Calls a consumer's *listeners*: the user's rebalance callbacks ``on_assigned``, ``on_revoked`` and ``on_lost``."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
@@ -13,8 +11,8 @@ from walrusmq.client.metadata import TopicPartition
 
 log = logging.getLogger("walrusmq.client")
 
-Partitions = frozenset[TopicPartition]
-Listener = Callable[[Partitions], Awaitable[None] | None]
+type Partitions = frozenset[TopicPartition]
+type Listener = Callable[[Partitions], Awaitable[None] | None]
 """A rebalance callback. It gets the partitions, and may await anything."""
 
 _INSIDE = ContextVar("inside a listener", default=False)

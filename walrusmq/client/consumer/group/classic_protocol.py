@@ -4,8 +4,6 @@ A member sends JoinGroup, then gets its partitions with SyncGroup. The group's l
 member sends heartbeats, whose responses tell it when to rejoin.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 

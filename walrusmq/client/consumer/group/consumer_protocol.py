@@ -5,8 +5,6 @@ next heartbeats list the partitions that it *holds*. The coordinator gives a par
 old owner's heartbeats no longer list it. An *orphan* is a deleted topic's partition that the member is still reading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 from uuid import uuid4

@@ -4,8 +4,6 @@ The *classic* protocol uses JoinGroup and SyncGroup (see ``classic_protocol``). 
 heartbeats do everything (see ``consumer_protocol``). A *listener* is one of the user's rebalance callbacks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
