@@ -155,24 +155,19 @@ def in_a_child(work):
 is_late = False
 {}
 """
-NO_THREADS_AT_EXIT = """
-import asyncio, socket, threading
+LOOKUP_AT_EXIT = """
+import asyncio, socket
 from walrusmq.runtime.network.resolver import resolve
 
-def refuse(thread):
-    raise RuntimeError("can't create new thread at interpreter shutdown")
-
 def look_up_again(producer):
-    threading.Thread.start = refuse
     socket.getaddrinfo = lambda *_, **__: [(0, 0, 0, "", ("127.0.0.1", 0))]
     print(asyncio.run_coroutine_threadsafe(resolve("broker.test"), producer._thread.loop).result())
 """
-"""Early releases of Python 3.12 refuse in this way."""
 SITUATIONS = {
     "the program ends": ("", "unclosed()", "", 1),
     "a later exit hook sends": ("", "producer, is_late = unclosed(), True", "", 2),
-    "the end needs a lookup, and Python starts no more threads": (
-        NO_THREADS_AT_EXIT,
+    "the end needs a lookup": (
+        LOOKUP_AT_EXIT,
         "is_late = True; producer = unclosed(); atexit.register(lambda: look_up_again(producer))",
         "['127.0.0.1']",
         2,
@@ -209,7 +204,6 @@ SITUATIONS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("situation", SITUATIONS)
-@pytest.mark.exits
 def test_a_call_works_or_gives_advice_and_no_record_is_lost(bootstrap: str, topic: str, situation: str) -> None:
     first, last, said, stored = SITUATIONS[situation]
     with Admin(bootstrap) as admin:  # Kafka refuses a topic that it creates on demand at first, which the producer logs

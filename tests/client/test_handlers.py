@@ -22,7 +22,7 @@ from walrusmq.client.handlers import NoThread, described, is_records_fault
 def test_a_refused_thread_is_no_records_fault(error, counts, counts_at_exit, monkeypatch):
     assert is_records_fault(error) == counts
 
-    monkeypatch.setattr(handlers, "is_exiting", lambda: True)
+    monkeypatch.setattr(handlers.threading.main_thread(), "is_alive", lambda: False)
     assert is_records_fault(error) == counts_at_exit
 
 

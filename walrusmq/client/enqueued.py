@@ -269,7 +269,7 @@ class _Read:
 def notes_reader[Method: Callable[..., Any]](method: Method) -> Method:
     """Make a consumer's method call ``_note_reader`` as soon as it is looked up.
 
-    The method may run in another task or thread, as with ``to_thread``, or with ``wait_for`` on Python 3.11. From there
-    it can't reach the context of the caller, who goes on to handle the records.
+    The method may run in another task or thread, as with ``to_thread``. From there it can't reach the context of the
+    caller, who goes on to handle the records.
     """
     return cast("Method", _Read(method))

@@ -3,13 +3,13 @@
 import asyncio
 import inspect
 import logging
+import threading
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
 from types import CoroutineType
 from typing import Any
 
 from walrusmq.client.errors import ClientError, SchemaUnavailable, WrongHandler
-from walrusmq.runtime.work.daemon_threads import is_exiting
 
 LAST_RETRY_S = 10.0
 DEFAULT_STOP_TIMEOUT_MS = 300_000
@@ -61,7 +61,8 @@ def _is_refusal_at_exit(error: BaseException) -> bool:
     if not isinstance(error, RuntimeError):
         return False
 
-    ending = " shutdown" if is_exiting() else " interpreter shutdown"  # a pool then says either
+    is_exiting = not threading.main_thread().is_alive()
+    ending = " shutdown" if is_exiting else " interpreter shutdown"  # a pool then says either
     return str(error).endswith(ending)
 
 

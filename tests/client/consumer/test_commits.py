@@ -323,7 +323,6 @@ with blocking.Consumer(sys.argv[1], sys.argv[2], group=sys.argv[2], value_deseri
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
-@pytest.mark.exits
 async def test_a_blocking_program_commits_only_what_it_has_handled(bootstrap, topic, ending):
     await fill_one_by_one(bootstrap, topic)
     words = [sys.executable, "-c", PROGRAM.format(ENDINGS[ending]), bootstrap, topic]

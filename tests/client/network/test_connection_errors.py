@@ -118,7 +118,7 @@ async def test_each_tls_mistake_gets_its_own_advice(identity: tuple[Path, Path],
 async def test_a_tls_connection_ends_without_a_traceback_whoever_closes_it_and_how_often(
     identity: tuple[Path, Path],
 ) -> None:
-    """In Python 3.11.2, asyncio's TLS transport can't be aborted after a second close."""
+    """asyncio's TLS transport can't be aborted after a second close."""
     serving = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     serving.load_cert_chain(*identity)
     trusting = ssl.create_default_context(cafile=identity[0])

@@ -397,7 +397,6 @@ async def test_a_worker_sets_its_groups_configs_again_after_a_reset(walrus):
         assert not (await admin.describe_group_configs("g"))["share.auto.offset.reset"].is_default
 
 
-@pytest.mark.exits
 def test_a_blocking_worker_that_is_never_closed_still_sends_its_answers(walrus):
     send_each(walrus, "jobs", "a")
     program = f"""

@@ -11,7 +11,6 @@ import pytest
 from support.waiting import eventually, until
 
 from walrusmq.client import ClientError, Closed
-from walrusmq.client.threads import client_thread
 from walrusmq.client.threads.client_thread import Call, ClientThread
 
 
@@ -168,23 +167,3 @@ def test_clients_share_the_loop_that_runs_in_their_real_thread(thread, monkeypat
 
     thread.release()
     assert run(thread, asyncio.sleep(0, "still there")) == "still there"
-
-
-@pytest.mark.parametrize(("is_exiting", "has_threads"), [(False, True), (True, True), (True, False), (False, False)])
-def test_a_function_runs_in_a_new_thread_or_else_in_one_that_waits(
-    thread, monkeypatch, is_exiting, has_threads
-) -> None:
-    async def find_thread():
-        return await asyncio.to_thread(threading.get_ident)
-
-    def wait_until_lent(*arguments):
-        eventually(lambda: thread._functions._lenders or not is_exiting)
-        return False
-
-    monkeypatch.setattr(client_thread, "is_exiting", lambda: is_exiting)
-    if not has_threads:
-        monkeypatch.setattr(client_thread, "try_to_start", wait_until_lent)
-
-    found = [run(thread, find_thread()) for _ in range(2)]
-    places = {{threading.get_ident(): "caller", thread.ident: "loop"}.get(ident, "new") for ident in found}
-    assert places == {"new" if has_threads else "caller" if is_exiting else "loop"}

@@ -55,11 +55,8 @@ async def test_a_name_gives_its_first_distinct_addresses_with_their_scopes(monke
         (OSError(), True),
     ],
 )
-@pytest.mark.parametrize("has_threads", [True, False])
-async def test_only_a_name_that_cannot_exist_is_no_outage(monkeypatch, error, is_outage, has_threads):
+async def test_only_a_name_that_cannot_exist_is_no_outage(monkeypatch, error, is_outage):
     monkeypatch.setattr(socket, "getaddrinfo", Mock(side_effect=error))
-    if not has_threads:
-        monkeypatch.setattr(resolver, "try_to_start", lambda *_: False)
 
     with pytest.raises(OSError) as raised:  # noqa: PT011
         await resolver.resolve("wrong.test")

@@ -414,7 +414,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._transport is not None:
             if why is not None or self._is_congested:
                 self._transport.abort()
-            elif not self._transport.is_closing():  # in Python 3.11.2, a second close of TLS breaks `abort`
+            elif not self._transport.is_closing():  # after a second close of TLS, asyncio ignores `abort`
                 self._transport.close()
 
         for timer in (self._watch, self._pause, self._renewing):

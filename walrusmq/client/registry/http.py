@@ -18,7 +18,6 @@ from walrusmq.runtime.network.address import address_text
 from walrusmq.runtime.network.dialing import dial_blocking, most_telling
 from walrusmq.runtime.network.resolver import resolve_blocking
 from walrusmq.runtime.timing import clocks
-from walrusmq.runtime.work.daemon_threads import is_exiting
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 MAX_ANSWER_BYTES = 32 << 20
@@ -159,11 +158,7 @@ class RegistryHttp:
             is_late = threading.Event()
             timer = threading.Timer(self._timeout_s, _cut_off, (connection.sock, is_late))
             timer.daemon = True
-            try:
-                timer.start()
-            except RuntimeError:
-                if not is_exiting():  # at exit, there may be no new threads, so the socket's timeout has to do
-                    raise
+            timer.start()
 
             try:
                 connection.request(request.method, endpoint.prefix + request.path, request.content, headers)

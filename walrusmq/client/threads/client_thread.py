@@ -23,12 +23,10 @@ from typing import Any
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
 from walrusmq.client.threads.tray import Tray
-from walrusmq.runtime.work.daemon_threads import is_exiting, try_to_start
 from walrusmq.runtime.work.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
 """How long a stopping loop waits for its remaining tasks. Those were cancelled earlier, and usually end at once."""
-LENDING_POLL_S = 0.01
 
 log = logging.getLogger("walrusmq.client")
 
@@ -45,46 +43,14 @@ class ThreadPerFunction(ThreadPoolExecutor):
     """An executor for requests to a registry and for rebalance callbacks, which starts a thread for each function.
 
     A real pool refuses work once the program is exiting, but clients still need to flush and close then.
-    Where Python starts no more threads either, a caller that waits for the client runs the function: see `lend_thread`.
     """
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._lenders: list[deque[Callable[[], None]]] = []
-        """The functions for each caller that lends its thread."""
-        self._lenders_lock = threading.Lock()
-
-    def lend_thread(self, until: threading.Lock) -> None:
-        """Run functions in this thread until the lock is free. In the loop's thread, one couldn't call its client."""
-        functions: deque[Callable[[], None]] = deque()
-        with self._lenders_lock:
-            self._lenders.append(functions)
-
-        try:
-            while not until.acquire(timeout=LENDING_POLL_S):
-                if functions:
-                    functions.popleft()()
-        finally:
-            with self._lenders_lock:
-                self._lenders = [other for other in self._lenders if other is not functions]
-
-        while functions:
-            functions.popleft()()
-
-    def _run_without_new_thread(self, function: Callable[[], None]) -> None:
-        with self._lenders_lock:
-            if self._lenders:
-                self._lenders[-1].append(function)
-                return
-        function()
 
     def submit[**P, R](self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
         future: Future[R] = Future()
         future.set_running_or_notify_cancel()
 
         run = partial(run_into, future, partial(fn, *args, **kwargs))
-        if not try_to_start(run, "walrusmq job"):
-            self._run_without_new_thread(run)
+        threading.Thread(target=run, name="walrusmq job", daemon=True).start()
         return future
 
 
@@ -189,7 +155,6 @@ class ClientThread(LoopThread):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._users = 1
-        self._functions = ThreadPerFunction()
         self._calls: set[Call[Any]] = set()
         self.is_stopped = False
         self._posts: deque[Callable[[], object]] = deque()
@@ -235,7 +200,7 @@ class ClientThread(LoopThread):
 
     def _serve(self) -> None:
         self._by_loop[self.loop] = self
-        self.loop.set_default_executor(self._functions)
+        self.loop.set_default_executor(ThreadPerFunction())
         try:
             self._run_until_stopped()
         finally:
@@ -283,7 +248,7 @@ class ClientThread(LoopThread):
             self.check_caller()
             self._calls.add(call)
             if not self.is_stopped and self._send(begin, context):
-                self._wait_until_ended(call)
+                call.ended.acquire()
             if call.task is None or not call.task.done() or call.task.cancelled():
                 raise Closed("the client is closed")
             self._calls.discard(call)
@@ -319,12 +284,6 @@ class ClientThread(LoopThread):
                 callback()
             except BaseException:  # such as a delivery callback's SystemExit, which must not drop the other posts
                 log.exception("a callback has failed in a client's thread")
-
-    def _wait_until_ended(self, call: Call[Any]) -> None:
-        if is_exiting():
-            self._functions.lend_thread(until=call.ended)
-        else:
-            call.ended.acquire()
 
     def _send(self, callback: Callable[[], None], context: contextvars.Context | None = None) -> bool:
         """Schedule a callback. False if the loop is closed."""

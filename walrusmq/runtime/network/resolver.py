@@ -3,13 +3,13 @@
 import asyncio
 import os
 import socket
+import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 from walrusmq.runtime.network.address import is_ip_address
-from walrusmq.runtime.work.daemon_threads import try_to_start
 
 LOOKUP_TIMEOUT_S = 12.0
 """glibc waits 5 s for each name server, so this lets a lookup get past two dead ones."""
@@ -71,8 +71,7 @@ def _join_or_start[T](ask: Callable[[str], T], host: str) -> Future[T]:
 
     answer.add_done_callback(lambda _: _running.pop(key))
     try:
-        if not try_to_start(run, "lookup"):
-            run()
+        threading.Thread(target=run, name="lookup", daemon=True).start()
     except RuntimeError as error:  # the process is out of threads
         answer.set_exception(OSError(f"can't look up {host}: {error}"))
     return answer
