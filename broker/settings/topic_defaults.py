@@ -107,7 +107,7 @@ class TopicDefaults:
         COMPRESSION_TYPE,
         AS_PRODUCED,
         "The codec that batches are stored and sent in. producer: batches stay as the producer compressed them. "
-        "snappy and zstd need the `codecs` extra.",
+        "snappy needs the `codecs` extra.",
     )
     log_message_timestamp_type: Literal["CreateTime", "LogAppendTime"] = default_of(
         "message.timestamp.type",

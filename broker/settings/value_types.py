@@ -3,11 +3,10 @@
 import re
 import sys
 from enum import IntEnum
-from importlib.util import find_spec
 from ipaddress import ip_address
 from typing import NamedTuple, Protocol
 
-from walrusmq.protocol.records.compression import Codec, CodecMissing
+from walrusmq.protocol.records.compression import Codec, CodecMissing, missing_library
 from walrusmq.runtime.network.address import Address
 
 MAX_INT16 = 2**15 - 1
@@ -433,9 +432,6 @@ CODECS: dict[str, Codec | None] = {
     AS_PRODUCED: None,
 }
 COMPRESSION_TYPE = Choice(*CODECS)
-#: These need the library that the ``codecs`` extra installs.
-CODECS_OF_EXTRA = frozenset((Codec.ZSTD, Codec.SNAPPY))
-LIBRARY_OF_EXTRA = "cramjam"
 
 
 def missing_codec(value: str) -> CodecMissing | None:
@@ -444,6 +440,4 @@ def missing_codec(value: str) -> CodecMissing | None:
     A topic keeps a value that was accepted before the library was removed. Appends then report what is missing.
     """
     codec = CODECS[COMPRESSION_TYPE.parse(value)]
-    if codec not in CODECS_OF_EXTRA:
-        return None
-    return CodecMissing(codec) if find_spec(LIBRARY_OF_EXTRA) is None else None
+    return None if codec is None else missing_library(codec)

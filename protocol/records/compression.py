@@ -1,10 +1,9 @@
 """The five codecs of a record batch. Each library is imported when its codec is first needed.
 
-gzip comes from the standard library, lz4 from a dependency; snappy and zstd need the `codecs` extra. Any bytes can be
+gzip and zstd come from the standard library, and lz4 from a dependency. snappy needs the `codecs` extra. Any bytes are
 decompressed safely: the result has at most `max_bytes`, or there is one of the errors that `decompress` names.
 """
 
-import mmap
 import sys
 from collections.abc import Iterator
 from enum import IntEnum
@@ -20,6 +19,12 @@ MAX_UNPACKED_BYTES = 32 * 1024 * 1024
 MAX_GZIP_MEMBERS = 64
 """The limit on concatenated gzip streams ("members"). Clients write one, and each further one costs a copy."""
 
+MAX_ZSTD_FRAMES = 4096
+"""The limit on concatenated zstd frames. Clients write one, and each further one needs a decoder of its own."""
+
+MAX_ZSTD_WINDOW_LOG = 27
+"""A zstd frame may look back 128 MiB, as at the highest level. Only what it unpacks takes up memory."""
+
 LZ4_STEP_BYTES = 1024 * 1024
 """The output size of one lz4 call. The library allocates all of it up front, so a larger step would be slower."""
 
@@ -30,8 +35,6 @@ XERIAL_BLOCK_BYTES = 32 * 1024
 GZIP_MAGIC = b"\x1f\x8b"
 GZIP_WBITS = 31
 """For zlib: the largest window, with gzip's header and trailer."""
-ROOM_IS_FULL = "failed to write whole buffer"
-"""The zstd library's message for output that exceeds the buffer."""
 
 _INT32 = Struct(">i")
 
@@ -52,7 +55,7 @@ _LIBRARIES: dict[int, str] = {
     Codec.GZIP: "zlib",
     Codec.SNAPPY: "cramjam",
     Codec.LZ4: "lz4.frame",
-    Codec.ZSTD: "cramjam",
+    Codec.ZSTD: "compression.zstd",
 }
 
 
@@ -60,7 +63,18 @@ class CodecMissing(UnsupportedCompressionType):
     """A codec that Kafka knows, but whose library isn't installed here."""
 
     def __init__(self, codec: Codec) -> None:
-        super().__init__(f"{codec.name.lower()} needs {the_extra('codecs')}")
+        needed = (
+            "a Python that was built with it: `uv python install 3.14`" if codec is Codec.ZSTD else the_extra("codecs")
+        )
+        super().__init__(f"{codec.name.lower()} needs {needed}")
+
+
+def missing_library(codec: Codec) -> CodecMissing | None:
+    """The error that a use of this codec would raise here, if any. It doesn't import the library."""
+    from importlib.util import find_spec
+
+    module = {Codec.SNAPPY: "cramjam", Codec.ZSTD: "_zstd"}.get(codec)
+    return CodecMissing(codec) if module and find_spec(module) is None else None
 
 
 def is_loaded(codec: int) -> bool:
@@ -78,7 +92,7 @@ def compress(codec: Codec, data: Packed) -> bytes:
         return _compress_lz4(data)
     if codec is Codec.SNAPPY:
         return _compress_snappy(data)
-    return bytes(_cramjam(Codec.ZSTD).zstd.compress(data))
+    return _compress_zstd(data)
 
 
 def decompress(codec: int, data: Packed, max_bytes: int = MAX_UNPACKED_BYTES) -> bytes:
@@ -103,12 +117,20 @@ def decompress(codec: int, data: Packed, max_bytes: int = MAX_UNPACKED_BYTES) ->
     return _decompress_zstd(data, max_bytes)
 
 
-def _cramjam(codec: Codec) -> ModuleType:
+def _cramjam() -> ModuleType:
     try:
         import cramjam
     except ImportError:
-        raise CodecMissing(codec) from None
+        raise CodecMissing(Codec.SNAPPY) from None
     return cramjam
+
+
+def _zstd() -> ModuleType:
+    try:
+        from compression import zstd
+    except ImportError:
+        raise CodecMissing(Codec.ZSTD) from None
+    return zstd
 
 
 def _too_large(codec: Codec, max_bytes: int) -> MessageTooLarge:
@@ -180,7 +202,7 @@ def _decompress_lz4(data: Packed, max_bytes: int) -> bytes:
 
 
 def _compress_snappy(data: Packed) -> bytes:
-    snappy = _cramjam(Codec.SNAPPY).snappy
+    snappy = _cramjam().snappy
     view = memoryview(data)
     packed = bytearray(XERIAL_HEADER)
     for start in range(0, len(view), XERIAL_BLOCK_BYTES):
@@ -192,7 +214,7 @@ def _compress_snappy(data: Packed) -> bytes:
 
 def _decompress_snappy(data: memoryview, max_bytes: int) -> bytes:
     """Decompress snappy-java's blocks, or one raw block without a frame as librdkafka writes it."""
-    cramjam = _cramjam(Codec.SNAPPY)
+    cramjam = _cramjam()
     unpacked = bytearray()
     try:
         for block in _snappy_blocks(data):
@@ -220,16 +242,32 @@ def _snappy_blocks(data: memoryview) -> Iterator[memoryview]:
         position += size
 
 
+def _compress_zstd(data: Packed) -> bytes:
+    packed: bytes = _zstd().compress(data)
+    return packed
+
+
 def _decompress_zstd(data: Packed, max_bytes: int) -> bytes:
-    """Decompress into lazily allocated memory, since a frame needn't state its decompressed size."""
-    cramjam = _cramjam(Codec.ZSTD)
-    with mmap.mmap(-1, max_bytes + 1) as room:
+    """All frames, one after the other."""
+    zstd = _zstd()
+    options = {zstd.DecompressionParameter.window_log_max: MAX_ZSTD_WINDOW_LOG}
+    rest = memoryview(data)
+    parts = []
+    room_bytes = max_bytes
+    for _ in range(MAX_ZSTD_FRAMES):
         try:
-            size = cramjam.zstd.decompress_into(data, room)
-        except cramjam.DecompressionError as error:
-            if str(error) == ROOM_IS_FULL:
-                raise _too_large(Codec.ZSTD, max_bytes) from None
-            raise CorruptMessage(f"zstd data is corrupt: {error}") from None
-        if size > max_bytes:
+            frame_bytes = zstd.get_frame_size(rest)
+            decoder = zstd.ZstdDecompressor(options=options)
+            parts.append(decoder.decompress(rest[:frame_bytes], room_bytes + 1))
+        except zstd.ZstdError as error:
+            raise CorruptMessage(f"zstd data is corrupt or cut off: {error}") from None
+
+        room_bytes -= len(parts[-1])
+        if room_bytes < 0:
             raise _too_large(Codec.ZSTD, max_bytes)
-        return room[:size]
+        if not decoder.eof:
+            raise CorruptMessage("zstd data is cut off")
+        rest = rest[frame_bytes:]
+        if not rest:
+            return b"".join(parts)
+    raise CorruptMessage(f"zstd data of more than {MAX_ZSTD_FRAMES} frames")

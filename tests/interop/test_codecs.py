@@ -11,7 +11,7 @@ from support.processes.broker_process import StartBroker
 pytestmark = pytest.mark.slow
 
 RECORDS = 300
-#:  ``walrusmq`` as it is installed without the extra ``codecs``: no snappy or zstd library can be imported.
+#:  ``walrusmq`` as it is installed without the extra ``codecs``: no snappy library can be imported.
 WITHOUT_CODECS = """
 import sys
 sys.modules.update(dict.fromkeys(("cramjam", "snappy", "zstandard")))

@@ -95,9 +95,8 @@ def local_walrus():
         yield broker
 
 
-@pytest.mark.parametrize("codec", ["snappy", "zstd"])
-def test_whatever_cannot_unpack_a_batch_names_the_extra(local_walrus, codec, caplog):
-    walrus = local_walrus
+def test_whatever_cannot_unpack_a_batch_names_the_extra(local_walrus, caplog):
+    walrus, codec = local_walrus, "snappy"
     walrus.create_topic("users", cleanup_policy="compact")
     for _ in range(2):
         assert errors_of_producing(walrus, "users", codec, b"a") == ["UNSUPPORTED_COMPRESSION_TYPE"]

@@ -14,7 +14,7 @@ from walrusmq.broker.settings.value_types import CODECS, missing_codec
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest
 from walrusmq.protocol.records.compression import Codec
 
-OF_EXTRA = ("snappy", "zstd")
+OF_EXTRA = ("snappy",)
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def test_all_codecs_are_available_with_the_extra(value: str) -> None:
 
 @pytest.mark.usefixtures("_without_library")
 @pytest.mark.parametrize("value", CODECS)
-def test_snappy_and_zstd_are_rejected_without_the_extra(value: str) -> None:
+def test_only_snappy_is_rejected_without_the_extra(value: str) -> None:
     node = FakeNode()
     change = Alteration(ResourceType.BROKER, "1", [Change("compression.type", Operation.SET, value)])
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)  # type: ignore[arg-type]

@@ -125,15 +125,15 @@ async def test_the_error_for_a_missing_codec_says_what_to_install(
 ) -> None:
     async with Producer(bootstrap) as producer:
         await producer.send(topic, b"x")
-    async with Producer(bootstrap, compression_type="zstd") as producer:
+    async with Producer(bootstrap, compression_type="snappy") as producer:
         await producer.send(topic, b"x" * 1000)
     monkeypatch.setitem(sys.modules, "cramjam", None)
     async with Consumer(bootstrap, topic) as consumer:
         await consumer.getone()
-        with pytest.raises(Unreadable, match=rf'{topic}-0 at offset 1: zstd needs .* pip install "cramjam'):
+        with pytest.raises(Unreadable, match=rf'{topic}-0 at offset 1: snappy needs .* pip install "cramjam'):
             await consumer.getone()
-    with pytest.raises(CodecMissing, match="zstd needs"):
-        Producer(bootstrap, compression_type="zstd")
+    with pytest.raises(CodecMissing, match="snappy needs"):
+        Producer(bootstrap, compression_type="snappy")
 
 
 async def test_concurrent_requests_all_succeed_while_the_connection_opens(bootstrap: str) -> None:
@@ -160,7 +160,7 @@ async def test_a_broker_without_codecs_still_serves_compressed_batches(
 ) -> None:
     (tmp_path / "cramjam.py").write_text("raise ImportError('not installed')")
     broker = BrokerProcess(tmp_path, environment={"PYTHONPATH": str(tmp_path)}).start()
-    codecs = ["gzip", "snappy", "lz4", "zstd"]
+    codecs = ["gzip", "zstd", "lz4", "snappy"]
     try:
         await fill_dated(broker.bootstrap, "t", 0)
         for codec in codecs:
@@ -172,7 +172,7 @@ async def test_a_broker_without_codecs_still_serves_compressed_batches(
             assert [record.value async for record in consumer.read(until="end")] == [each * 500 for each in codecs]
             monkeypatch.setitem(sys.modules, "cramjam", None)
             consumer.seek(TopicPartition("t", 0), 3)
-            with pytest.raises(Unreadable, match=r"t-0 at offset 3: zstd needs .*cramjam"):
+            with pytest.raises(Unreadable, match=r"t-0 at offset 3: snappy needs .*cramjam"):
                 await consumer.getone()
     finally:
         broker.kill()

@@ -1,4 +1,3 @@
-import builtins
 import contextlib
 import gzip
 import random
@@ -14,7 +13,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, MessageTooLarge, UnsupportedCompressionType
-from walrusmq.protocol.records.compression import MAX_GZIP_MEMBERS, Codec, CodecMissing, compress, decompress
+from walrusmq.protocol.records.compression import (
+    MAX_GZIP_MEMBERS,
+    MAX_ZSTD_FRAMES,
+    Codec,
+    CodecMissing,
+    compress,
+    decompress,
+)
 
 PACKING = [codec for codec in Codec if codec is not Codec.NONE]
 packing_codecs = pytest.mark.parametrize("codec", PACKING)
@@ -149,19 +155,42 @@ def test_zstd_frames_are_concatenated() -> None:
     assert decompress(Codec.ZSTD, packed) == b"onetwo"
 
 
-@pytest.mark.parametrize("codec", [Codec.SNAPPY, Codec.ZSTD])
-def test_the_error_for_a_missing_library_names_the_extra_to_install(monkeypatch, codec: Codec) -> None:
-    real_import = builtins.__import__
+def test_zstd_data_with_too_many_frames_is_refused() -> None:
+    assert decompress(Codec.ZSTD, compress(Codec.ZSTD, b"x") * MAX_ZSTD_FRAMES) == b"x" * MAX_ZSTD_FRAMES
+    with pytest.raises(CorruptMessage, match="frames"):
+        decompress(Codec.ZSTD, compress(Codec.ZSTD, b"") * 100_000)
 
-    def without_cramjam(name: str, *rest: object) -> object:
-        if name == "cramjam":
-            raise ImportError(name)
-        return real_import(name, *rest)
 
+def test_the_limit_applies_across_all_zstd_frames() -> None:
+    with pytest.raises(MessageTooLarge, match="more than 2500"):
+        decompress(Codec.ZSTD, compress(Codec.ZSTD, bytes(1000)) * 3, 2500)
+
+
+def test_a_zstd_frame_may_have_the_window_of_the_highest_level_but_no_larger_one() -> None:
+    def streamed(window_log: int) -> bytes:
+        """RFC 8878, 3.1.1: a frame of unknown size, with one raw block."""
+        return bytes.fromhex("28b52ffd00") + bytes([window_log - 10 << 3]) + b"\x21\0\0data"
+
+    assert decompress(Codec.ZSTD, streamed(27)) == b"data"
+    with pytest.raises(CorruptMessage, match="too much memory"):
+        decompress(Codec.ZSTD, streamed(28))
+
+
+def test_zstd_needs_no_extra_and_reads_what_another_library_wrote(monkeypatch) -> None:
+    packed = bytes(cramjam.zstd.compress(VARIED))
+    assert bytes(cramjam.zstd.decompress(compress(Codec.ZSTD, VARIED))) == VARIED
+    monkeypatch.setitem(sys.modules, "cramjam", None)
+    assert decompress(Codec.ZSTD, packed) == VARIED
+
+
+@pytest.mark.parametrize(
+    ("codec", "library", "advice"), [(Codec.SNAPPY, "cramjam", "cramjam"), (Codec.ZSTD, "compression", "uv python")]
+)
+def test_the_error_for_a_missing_library_says_what_to_install(monkeypatch, codec: Codec, library, advice) -> None:
     packed = compress(codec, b"data")
-    monkeypatch.setattr(builtins, "__import__", without_cramjam)
+    monkeypatch.setitem(sys.modules, library, None)
     for call in (lambda: compress(codec, b"data"), lambda: decompress(codec, packed)):
-        with pytest.raises(CodecMissing, match=rf"{codec.name.lower()} needs .*cramjam") as error:
+        with pytest.raises(CodecMissing, match=rf"{codec.name.lower()} needs .*{advice}") as error:
             call()
         assert isinstance(error.value, KafkaError)
         assert error.value.code.name == "UNSUPPORTED_COMPRESSION_TYPE"
@@ -171,6 +200,6 @@ def test_the_error_for_a_missing_library_names_the_extra_to_install(monkeypatch,
 def test_no_library_is_imported_before_its_codec_is_needed() -> None:
     program = (
         "import sys, walrusmq.protocol.records.batch\n"
-        "print([name for name in ('zlib', 'lz4', 'lz4.frame', 'cramjam') if name in sys.modules])"
+        "print([name for name in ('zlib', 'lz4', 'lz4.frame', 'cramjam', '_zstd') if name in sys.modules])"
     )
     assert subprocess.check_output([sys.executable, "-c", program], text=True).strip() == "[]"

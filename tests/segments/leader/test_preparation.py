@@ -214,7 +214,7 @@ def test_a_limit_on_age_applies_to_each_record(codec: Codec) -> None:
 
 
 def test_a_limit_on_age_does_not_need_the_codecs_extra(monkeypatch) -> None:
-    packed = of_keys(b"a", codec=Codec.ZSTD)
+    packed = of_keys(b"a", codec=Codec.SNAPPY)
     monkeypatch.setitem(sys.modules, "cramjam", None)
     assert prepare_batch(packed, LogConfig(timestamp_before_max_ms=1000), NOW_MS) is packed
 

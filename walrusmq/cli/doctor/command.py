@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq import __version__
-from walrusmq._extras import the_extra
 from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import bootstrap_option
 from walrusmq.cli.doctor.login_checks import advice_for, described_login, is_exposed
@@ -173,12 +172,10 @@ def file_limit(maximum: int) -> Finding:
 
 def codecs() -> Finding:
     """Say what this installation can unpack. A missing codec is no warning, since most producers use none of those."""
-    from walrusmq.protocol.records.compression import Codec, CodecMissing, compress
+    from walrusmq.protocol.records.compression import Codec, missing_library
 
-    try:
-        compress(Codec.ZSTD, b"")
-    except CodecMissing:
-        return ok(f"this installation can unpack gzip and lz4. Snappy and zstd would need {the_extra('codecs')}")
+    if missing := [str(error) for codec in Codec if (error := missing_library(codec))]:
+        return ok(f"this installation can unpack each codec, except that {', and '.join(missing)}")
     return ok("this installation can unpack gzip, lz4, snappy and zstd")
 
 

@@ -140,7 +140,7 @@ def _encoding(_: click.Context, __: click.Parameter, text: str | None) -> str | 
     "--compression",
     type=click.Choice(CODECS, case_sensitive=False),
     default="lz4",
-    help="The compression codec. snappy and zstd need the codecs extra. Default: lz4.",
+    help="The compression codec. snappy needs the codecs extra. Default: lz4.",
 )
 @click.option("--schema", metavar="SUBJECT", help="Values are JSON: encode them with this subject's latest schema.")
 @rare_option("--message", metavar="NAME", help="For --schema: the Protobuf message. Default: the first.")

@@ -67,7 +67,7 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
         transactional_id: Turns transactions on, so that all records must be sent inside a `transaction`. Starting
             fences any earlier producer with the same id.
         transaction_timeout_ms: How long a transaction may stay open before the broker aborts it.
-        compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. For snappy and zstd, install
+        compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. For snappy, install
             WalrusMQ with its ``codecs`` extra.
         linger_ms: How long a record may wait for more records to fill its batch, up to half the delivery timeout.
         batch_bytes: The size limit of a batch before compression, at most 1 MiB. A larger record gets its own batch.

@@ -10,9 +10,9 @@ from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets.gaps import joined
 from walrusmq.client.records import Record
-from walrusmq.protocol.errors import MessageTooLarge, NotLeaderOrFollower
+from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.batch import RecordBatch, decode_batch
+from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
@@ -86,16 +86,9 @@ def decode_reads(partition: TopicPartition, reads: list[Read], view: View) -> It
         for header, batch in read.batches:
             if header.is_control or is_aborted(header, read.aborts) != (view == "aborted"):
                 continue
-            for record in _decode_any_size(batch).records:
+            for record in decode_batch(batch, MAX_BATCH_BYTES).records:
                 if record.offset in read.offsets:
                     yield Record(*partition, record.offset, record.timestamp, record.key, record.value, record.headers)
-
-
-def _decode_any_size(batch: memoryview) -> RecordBatch:
-    try:
-        return decode_batch(batch)
-    except MessageTooLarge:  # the usual limit comes first, because zstd reserves as much memory as is allowed
-        return decode_batch(batch, MAX_BATCH_BYTES)
 
 
 def _split_batches(data: bytes) -> Iterator[tuple[BatchHeader, memoryview]]:
