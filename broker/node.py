@@ -17,6 +17,7 @@ The *image* is this node's in-memory copy of the cluster's metadata, built by ap
 import asyncio
 import contextlib
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.assembly import logins, port_security
@@ -43,6 +44,7 @@ from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
+from walrusmq.broker.settings.node_settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.stopping.sequence import Stop
 from walrusmq.consensus.metadata_log import MetadataLog
@@ -54,12 +56,9 @@ from walrusmq.runtime.timing.waits import DeadlineTimer
 from walrusmq.segments.restarts.verdict import FolderVerdict
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.object_store.bucket import Bucket
-    from walrusmq.broker.settings.node_settings import Settings
 
 logger = logging.getLogger("walrusmq.node")
 

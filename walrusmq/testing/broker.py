@@ -3,13 +3,13 @@
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from walrusmq import client
 from walrusmq.testing.arguments import checked_acls, checked_users
 from walrusmq.testing.controls import Controls, warn_of_data_dir
 from walrusmq.testing.errors import NOT_RUNNING
 from walrusmq.testing.process.handles import Handle, RemoteClock
 
 if TYPE_CHECKING:
-    from walrusmq.protocol.acls import Acl
     from walrusmq.testing.nodes.local_broker import LocalBroker
 
 __tracebackhide__ = True
@@ -45,7 +45,8 @@ class Broker(Controls):
     """
 
     _noun = "broker"
-    _handle: Handle[LocalBroker]
+    if TYPE_CHECKING:  # the test's process doesn't import the broker
+        _handle: Handle[LocalBroker]
     _addresses: Mapping[str, str] = {}
     _node_id: int | None = None
 
@@ -55,7 +56,7 @@ class Broker(Controls):
         port: int = 0,
         users: Mapping[str, str] | None = None,
         tls: bool = False,
-        acls: Iterable[Acl | list[Acl]] | None = None,
+        acls: Iterable[client.Acl | list[client.Acl]] | None = None,
         assert_faults_used: bool | None = None,
         strict: bool | None = None,
         strict_except: str | Iterable[str] | None = None,

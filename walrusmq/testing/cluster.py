@@ -39,7 +39,8 @@ class Cluster(Controls):
     """
 
     _noun = "cluster"
-    _handle: Handle[LocalCluster]
+    if TYPE_CHECKING:  # the test's process doesn't import the broker
+        _handle: Handle[LocalCluster]
 
     def __init__(self, nodes: int = 3, *, ports: Sequence[int] = (), **settings: Any) -> None:
         if not 1 <= nodes <= MAX_NODES:

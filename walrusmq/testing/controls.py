@@ -9,6 +9,8 @@ from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
+from walrusmq import client
+from walrusmq.certificates import Certificates
 from walrusmq.client.records import HeadersLike, Record, encode_headers
 from walrusmq.testing.at_least_once.block import AtLeastOnce
 from walrusmq.testing.crashes.crash_test import CrashTest
@@ -26,8 +28,6 @@ from walrusmq.testing.values import Schema, encode_for_send, load_serializer
 from walrusmq.testing.waits import HOLD_S, Waits, advising
 
 if TYPE_CHECKING:
-    from walrusmq.certificates import Certificates
-    from walrusmq.client import RecordMetadata
     from walrusmq.client.consumer.isolation import IsolationLevel
     from walrusmq.testing.nodes.local_controls import LocalControls
 
@@ -225,7 +225,7 @@ class Controls(Waits):
         partition: int | None = None,
         timestamp_ms: int | None = None,
         schema: Schema | None = None,
-    ) -> RecordMetadata:
+    ) -> client.RecordMetadata:
         """Send a record to a topic. Planned faults don't affect it. Raises a ClientError.
 
         The value is bytes, text, or None for a tombstone. A dict or a list is sent as JSON. With ``schema``, the value

@@ -2,10 +2,9 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-if TYPE_CHECKING:
-    from walrusmq.client.metadata import TopicPartition
+from walrusmq import client
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +21,7 @@ class Member:
     group: str
     id: str
     client_id: str
-    partitions: tuple[TopicPartition, ...]
+    partitions: tuple[client.TopicPartition, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +41,7 @@ class Group:
     name: str
     state: str
     members: tuple[Member, ...]
-    offsets: Mapping[TopicPartition, int]
+    offsets: Mapping[client.TopicPartition, int]
     is_share_group: bool = False
 
     @property

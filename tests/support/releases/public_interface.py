@@ -3,13 +3,15 @@
 `record_release` runs this file with the release's code, and keeps the listing in ``tests/data/releases/interfaces``.
 """
 
+import annotationlib
 import importlib
 import inspect
 import json
 import sys
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 from unittest.mock import Mock
 
@@ -115,13 +117,17 @@ def signature(function: Any) -> dict[str, Any]:
     return found
 
 
+def public_names(module: ModuleType) -> Sequence[str]:
+    own = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module.__name__]
+    public = [each for each in own if not each.startswith("_") and each not in INTERNAL]
+    return MODULES[module.__name__] or getattr(module, "__all__", public)
+
+
 def _python() -> Entries:
     seen: dict[type, str] = {}
-    for module_name, names in MODULES.items():
+    for module_name in MODULES:
         module = importlib.import_module(module_name)
-        own = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module_name]
-        public = [each for each in own if not each.startswith("_") and each not in INTERNAL]
-        for name in names or getattr(module, "__all__", public):
+        for name in public_names(module):
             value, path = getattr(module, name, None), f"python {module_name}.{name}"
             if inspect.isclass(value):
                 yield path, [base.__name__ for base in value.__mro__ if issubclass(base, BaseException | tuple)]
@@ -133,7 +139,11 @@ def _python() -> Entries:
 
 def _members(path: str, kind: type) -> Entries:
     ours = [base for base in kind.__mro__ if base.__module__.startswith("walrusmq")]
-    names = {name for base in ours for name in (*vars(base), *vars(base).get("__annotations__", ()))}
+    names = {
+        name
+        for base in ours
+        for name in (*vars(base), *annotationlib.get_annotations(base, format=annotationlib.Format.STRING))
+    }
     if kind.__name__ not in NOT_CONSTRUCTED and names & {"__init__", "__new__"}:
         yield f"{path}()", signature(kind)
     for name in ONLY_MEMBERS.get(kind.__name__) or names:
