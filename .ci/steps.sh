@@ -122,6 +122,7 @@ install_python() {
 # A test skips itself if its program is missing.
 install_conda_programs() {
   install_python 3.11 # for old clients
+  install_python 3.15
   command -v weed >/dev/null || from_conda "$tools/seaweedfs" seaweedfs || true
   command -v actionlint >/dev/null || from_conda "$tools/actionlint" actionlint || true
   from_conda "$tools/kubernetes" kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd coredns || true

@@ -72,7 +72,7 @@ def leaves_out(config: pytest.Config, mark: str) -> bool:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers() -> int:
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    cores = os.process_cpu_count() or 1
     return min(WORKERS_PER_CORE * cores, MAX_WORKERS)
 
 

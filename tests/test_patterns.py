@@ -14,7 +14,6 @@ import pytest
 from walrusmq.broker.settings.node_settings import SETTINGS
 from walrusmq.broker.settings.settings_file import _ADVICE
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
-from walrusmq.client.record_search import Search
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("broker", "consensus", "metrics", "protocol", "segments", "walrusmq")
@@ -151,61 +150,3 @@ def test_no_pattern_takes_foreign_digits_or_ends_before_a_newline(patterns):
 
     loose = [each.pattern for each, _ in patterns if is_loose(each)]
     assert not loose, rf"write [0-9] for \d, and \Z for $: {loose}"
-
-
-def parts_of(parsed):
-    """Each item of a parsed pattern, at any depth."""
-    if isinstance(parsed, parser.SubPattern):
-        for kind, value in parsed:
-            yield kind.name, value
-            yield from parts_of(value)
-    elif isinstance(parsed, tuple | list):
-        for each in parsed:
-            yield from parts_of(each)
-
-
-def depends_on_the_python(pattern):
-    """Whether some Python that we support matches a possessive repeat of the pattern wrongly.
-
-    Before 3.11.5, a round that fails halfway keeps what it has read (CPython's gh-106052). An atomic group gives that
-    back. Before 3.12.8, it may also keep what it has captured (gh-101955).
-    """
-    for kind, value in parts_of(parser.parse(pattern.pattern, pattern.flags)):
-        if kind != "POSSESSIVE_REPEAT" or re._compiler._simple(repeated := value[2]):
-            continue
-
-        is_atomic = [kind.name for kind, _ in repeated] == ["ATOMIC_GROUP"]
-        captures = any(kind == "SUBPATTERN" and value[0] for kind, value in parts_of(repeated))
-        if captures or not is_atomic:
-            return True
-    return False
-
-
-@pytest.mark.parametrize(
-    ("pattern", "expected"),
-    [("(?:ab?c)*+", True), ("x|(y(?:a|bc)?+)", True), ("(?>(a)|b)++", True), ("(?>ab?c)*+", False), ("[ab]*+", False)],
-)
-def test_patterns_that_depend_on_the_python_are_found(pattern, expected):
-    assert depends_on_the_python(re.compile(pattern)) == expected
-
-
-def test_every_pattern_matches_alike_on_each_python(patterns):
-    unsafe = [each.pattern for each, _ in patterns if depends_on_the_python(each)]
-    assert not unsafe, f"write (?>...)*+ for (?:...)*+, and capture nothing inside: {unsafe}"
-
-
-@pytest.mark.parametrize("text", ["two words", '{"name": "Zoë", "tags": [1, 2]}', "a/b\n\tc \U0001f600"])
-def test_the_patterns_of_a_search_match_alike_on_each_python(text, monkeypatch):
-    built = []
-    compile_pattern = re.compile
-
-    def compile_and_keep(*arguments):
-        built.append(compile_pattern(*arguments))
-        return built[-1]
-
-    with monkeypatch.context() as patch:
-        patch.setattr(re, "compile", compile_and_keep)
-        Search(text)
-
-    assert built
-    assert not [each.pattern for each in built if depends_on_the_python(each)]

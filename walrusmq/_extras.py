@@ -8,23 +8,23 @@ import os
 import sys
 
 LIBRARIES = {
-    "certificates": ["cryptography>=42"],
-    "codecs": ["cramjam>=2.8"],
-    "faststream": ["faststream[kafka]>=0.7.8,<0.8"],
-    "oauth": ["pyjwt[crypto]>=2.10.1"],
+    "certificates": ["cryptography>=51.0.1"],
+    "codecs": ["cramjam>=2.16.1"],
+    "faststream": ["faststream[kafka]>=0.7.9,<0.8"],
+    "oauth": ["pyjwt[crypto]>=2.16.0"],
     "opentelemetry": ["opentelemetry-api>=1.27"],
     "schema-registry": [
-        "jsonschema-specifications>=2023.12.1",
-        "regex>=2024.4",
+        "jsonschema-specifications>=2025.9.1",
+        "regex>=2027.1.8",
         "protobuf>=5.26.1",
         "googleapis-common-protos>=1.63.1",
     ],
-    "store": ["obstore>=0.12"],
+    "store": ["obstore>=0.12.1"],
 }
 
 
 def the_extra(name: str) -> str:
-    """The end of a sentence such as "zstd needs …": the extra's name, and the command that installs it."""
+    """The end of a sentence such as "snappy needs …": the extra's name, and the command that installs it."""
     libraries = " ".join(f'"{library}"' for library in LIBRARIES[name])
     return f'the extra "{name}": {_installer()} {libraries}'
 

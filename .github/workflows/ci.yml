@@ -10,7 +10,7 @@ jobs:
       fail-fast: false
       matrix:
         # The part `kubernetes` skips itself here, because these runners lack cgroup v1.
-        part: [lint, packages, kubernetes, containers, laptops, slow, simulation, newest, oldest]
+        part: [lint, packages, kubernetes, containers, laptops, slow, simulation, newest]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -30,7 +30,8 @@ jobs:
       options: --init
     timeout-minutes: 60
     steps:
-      - run: apt-get update && apt-get install -y ca-certificates git python3
+      - run: apt-get update && apt-get install -y ca-certificates git pipx
+      - run: PIPX_BIN_DIR=/usr/local/bin pipx install uv && UV_PYTHON_BIN_DIR=/usr/local/bin uv python install 3.14
       - uses: actions/checkout@v6
       - run: .ci/run readme
 

@@ -102,7 +102,7 @@ class AppendQueue:
         self._slicer = slicer
         self._now_ms = now_ms
         self._slow_writes = slow_writes
-        self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
+        self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.process_cpu_count() or 1))
         self._preparing_s = 0.0
         """How much of `MAX_PREPARING_S` this iteration of the event loop has used."""
 

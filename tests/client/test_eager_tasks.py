@@ -1,15 +1,11 @@
 """An embedded node and the clients share a loop whose tasks begin at once."""
 
 import asyncio
-import sys
 
-import pytest
 from support.nodes.embedded import running_node
 from support.waiting import PATIENCE_S
 
 from walrusmq.client import Consumer, Producer, ShareConsumer
-
-pytestmark = pytest.mark.skipif(sys.version_info < (3, 12), reason="this Python has no eager tasks")
 
 
 async def test_transactions_groups_and_queues_work_with_an_eager_task_factory(tmp_path):

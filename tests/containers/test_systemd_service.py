@@ -1,7 +1,7 @@
 """The guides' steps for the systemd service, under a real systemd.
 
-They differ from the pages in two ways. pip takes its packages from a folder. And a container has no block devices, so
-its disk is mounted with ``bind``.
+They differ from the pages in three ways. Python 3.14 is the one that runs the tests. pip takes its packages from a
+folder. And a container has no block devices, so its disk is mounted with ``bind``.
 """
 
 import json
@@ -26,7 +26,7 @@ SECURE_PAGE = "docs/guides/three-machines.md"
 BIND_DISK = MOUNT.replace("LABEL=records", DISK).replace("ext4 defaults 0 2", "none bind 0 0")
 #: The last release whose unit had a dynamic user, and kept the data in /var/lib/private.
 OLD_RELEASE = "5e0072b6"
-INSTALL_OLD = INSTALL.replace("useradd --system walrusmq\n", "")
+INSTALL_OLD = INSTALL.replace("useradd --system walrusmq\n", "").replace("python3.14", "/usr/bin/python3")
 ROLL_BACK = re.sub("cp deploy/.*\n", "", UPGRADE)
 EXTRAS = "certificates,codecs,schema-registry"
 PATIENCE_S = 120
@@ -46,7 +46,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
         git archive {OLD_RELEASE} | tar -x -C {folder}/old
         git ls-files -z | tar -c --null -T - | tar -x -C {folder}/new
         /usr/bin/python3 -m venv {folder}/pip
-        {folder}/pip/bin/pip download -q -d {folder}/wheels setuptools '{folder}/new[{EXTRAS}]'
+        {folder}/pip/bin/pip download -q -d {folder}/wheels setuptools '{folder}/old[codecs]'
+        {sys.executable} -m pip download -q -d {folder}/wheels setuptools '{folder}/new[{EXTRAS}]'
     """
     subprocess.run(["bash", "-e", "-o", "pipefail", "-c", script], cwd=SOURCES, check=True)
     return folder
@@ -56,7 +57,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def boot(shared: Path, tmp_path: Path) -> Iterator[Callable[[int], Machine]]:
     with ExitStack() as stack:
         bridge = stack.enter_context(new_bridge())
-        yield lambda number: stack.enter_context(booted(tmp_path / str(number), bridge, number, {"/shared": shared}))
+        folders = {"/shared": shared, "/opt/python": Path(sys.base_prefix).resolve()}
+        yield lambda number: stack.enter_context(booted(tmp_path / str(number), bridge, number, folders))
 
 
 def in_clone(version: str, script: str) -> str:

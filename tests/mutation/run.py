@@ -277,7 +277,7 @@ def parse_arguments():
     parser.add_argument("--marks", help="chooses the tests as pytest's -m does, such as 'slow and not soak'")
     parser.add_argument("--sample", type=int, help="how many mutants are tried")
     parser.add_argument("--budget-s", type=float, default=BUDGET_S, help="the time that a mutant gets for itself")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many tests run at once")
+    parser.add_argument("--jobs", type=int, default=os.process_cpu_count(), help="how many tests run at once")
     return parser.parse_args()
 
 

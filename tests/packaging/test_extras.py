@@ -1,7 +1,10 @@
 """The advice for a missing extra works, although WalrusMQ isn't on PyPI."""
 
+import os
 import re
 import shlex
+import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -28,6 +31,26 @@ def test_the_advice_reaches_the_environment_of_a_tool(tmp_path, monkeypatch, mar
     monkeypatch.setattr("sys.prefix", str(tmp_path))
 
     assert f': {command.format(tmp_path)} "cramjam' in the_extra("codecs")
+
+
+@pytest.mark.slow
+def test_the_oldest_versions_of_the_libraries_that_users_pin_work(tmp_path):
+    shared = ("protobuf>=", "googleapis-common-protos>=", "opentelemetry-api>=")
+    oldest = [each.replace(">=", "==") for names in LIBRARIES.values() for each in names if each.startswith(shared)]
+    assert len(oldest) == len(shared)
+    install = [sys.executable, "-m", "uv", "-q", "pip", "install", "--python", sys.executable, "--target", tmp_path]
+    subprocess.run([*install, *oldest, "opentelemetry-sdk"], check=True, cwd=tmp_path)
+
+    tests = ["tests/schemas/test_protobuf.py", "tests/client/test_opentelemetry.py"]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-n0", "-p", "no:cacheprovider", "-m", "not slow and not soak", *tests],
+        cwd=ROOT,
+        env={**os.environ, "PYTHONPATH": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout
 
 
 def test_no_module_has_advice_of_its_own():

@@ -11,6 +11,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from support.external.pythons import find_python
 from support.processes.broker_process import BrokerProcess
 from support.processes.pages import Terminal, snippets
 from support.seeds import soak_only
@@ -167,17 +168,30 @@ def test_the_scripts_say_when_python_is_too_old(source: Path, tmp_path: Path, sc
     for name in ("cat", "dirname"):
         Path(path, name).symlink_to(shutil.which(name))
     said = run("env", f"PATH={path}", source / script, cwd=tmp_path, exit_code=1)
-    assert said.startswith("WalrusMQ needs Python 3.11 or later. This machine has Python 3.9.2.\nGet one with `brew")
+    assert said.startswith("WalrusMQ needs Python 3.14 or later. This machine has Python 3.9.2.\nGet one with `uv")
 
 
-@pytest.mark.parametrize(("minors", "chosen"), [((15, 13), "python3.13"), ((15,), "python3"), ((12, 13), "python3")])
+@pytest.mark.parametrize(("minors", "chosen"), [((15, 14), "python3.14"), ((15,), "python3"), ((13, 14), "python3.14")])
 def test_the_scripts_prefer_a_python_that_has_wheels(source, tmp_path, minors, chosen) -> None:
-    for name, minor in zip(("python3", "python3.13"), minors, strict=False):
+    for name, minor in zip(("python3", "python3.14"), minors, strict=False):
         pretend = f"import sys; sys.version_info = 3, {minor}, 0"
         (tmp_path / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" -c "{pretend}; $2"\n')
         (tmp_path / name).chmod(0o755)
     script = f'PATH="{tmp_path}"; . ./scripts/environment.sh; find_python; echo $python'
     assert run("sh", "-c", script, cwd=source).strip() == chosen
+
+
+def test_without_a_wheel_or_a_compiler_the_script_names_the_cause_and_the_remedy(source, tmp_path) -> None:
+    newer = find_python("3.15")
+    clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
+    run(newer, "-m", "venv", clone / ".venv", cwd=tmp_path)
+
+    without_lz4 = ["PIP_NO_BINARY=lz4", "PIP_NO_CACHE_DIR=1", "CC=no-such-compiler"]
+    said = run("env", *without_lz4, clone / "run", "--version", cwd=tmp_path, exit_code=1)
+    cause, *remedies = said.splitlines()[-3:]
+    assert "lz4 has no wheel for Python 3.15" in cause
+    assert "uv python install 3.14" in remedies[0]
+    assert "apt install gcc" in remedies[1]
 
 
 def test_a_copy_that_was_never_installed_runs(source: Path, tmp_path: Path) -> None:

@@ -43,7 +43,7 @@ def main() -> int:
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first of them (default: %(default)s)")
-    parser.add_argument("--processes", type=int, default=os.cpu_count() or 1, help="default: one for each core")
+    parser.add_argument("--processes", type=int, default=os.process_cpu_count() or 1, help="default: one for each core")
     arguments = parser.parse_args()
     arguments.brokers |= arguments.mistake is not None
     world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World

@@ -4,7 +4,6 @@ A node logs such an exception and carries on, so the test itself may never notic
 has the mark ``traceback``. Exceptions in threads fail a test through ``filterwarnings`` in pyproject.toml.
 """
 
-import asyncio
 import gc
 import logging
 from collections.abc import Iterator
@@ -19,18 +18,10 @@ MAX_SHOWN_CHARACTERS = 5_000
 _found: list[str] = []
 
 
-def _is_cancelled_stream_handler(record: logging.LogRecord) -> bool:
-    """Python 3.11.7 logs an error when a test cancels a handler of ``asyncio.start_server``."""
-    is_cancelled = bool(record.exc_info) and isinstance(record.exc_info[1], asyncio.CancelledError)
-    return is_cancelled and "StreamReaderProtocol.connection_made" in record.getMessage()
-
-
 class _Collector(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and isinstance(record.exc_info[1], PowerLoss):
             return  # it stands for the end of the process, and asyncio may report it during any later test
-        if _is_cancelled_stream_handler(record):
-            return
 
         has_traceback = record.exc_info or record.exc_text  # a record from the test kit's child has only the text
         if has_traceback and record.name.startswith(WATCHED_LOGGERS):

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Iterable
+from itertools import batched
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -127,8 +128,7 @@ async def oldest_first(
 
     found: list[TransactionDescription] = []
     names = [name for name, state in states.items() if shows_all or state in OPEN_STATES]
-    for start in range(0, len(names), DESCRIBED_AT_ONCE):
-        some = names[start : start + DESCRIBED_AT_ONCE]
+    for some in batched(names, DESCRIBED_AT_ONCE, strict=False):
         found += filter(None, await asyncio.gather(*(_unless_expired(admin, name) for name in some)))
     found = [transaction for transaction in found if shows_all or transaction.state in OPEN_STATES]
     return sorted(

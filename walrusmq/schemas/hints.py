@@ -2,8 +2,9 @@
 
 import dataclasses
 import inspect
+from annotationlib import Format
 from functools import lru_cache
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 from walrusmq.schemas.errors import DoesNotFit
@@ -19,10 +20,8 @@ class Declared(NamedTuple):
 
 
 def signature_of(kind: type) -> inspect.Signature:
-    from annotationlib import Format
-
+    """Its annotations may name what isn't imported."""
     return inspect.signature(kind, annotation_format=Format.FORWARDREF)
-    return inspect.signature(kind)
 
 
 def positional_names(kind: Any) -> tuple[str, ...]:
@@ -66,7 +65,7 @@ def _dataclass_fields(kind: type) -> dict[str, Declared]:
 
 def branches_of(hint: Any) -> list[Any]:
     """The members of a union, or else the one type, without aliases and other wrappers."""
-    if get_origin(hint) in (Union, UnionType):
+    if get_origin(hint) is Union:
         return [branch for argument in get_args(hint) for branch in branches_of(argument)]
     if get_origin(hint) is Annotated:
         return branches_of(get_args(hint)[0])

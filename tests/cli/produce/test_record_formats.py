@@ -404,7 +404,7 @@ def test_each_cell_that_the_csv_module_writes_comes_back(seed: int) -> None:
         dialect = chance.choice(["excel", "excel-tab", "unix"])
         delimiter = chance.choice([csv.get_dialect(dialect).delimiter, ";", "|"])
         ending = chance.choice(["\r\n", "\n", "\r", "\r\r\n"])
-        lines = []  # before Python 3.13, the writer quotes only the line breaks of its own terminator
+        lines = []  # each gets the chosen ending below
         writer = csv.writer(SimpleNamespace(write=lines.append), dialect, delimiter=delimiter, lineterminator="\r\n")
         writer.writerows([header, *rows])
         data = "".join(line[:-2] + ending for line in lines).encode(chance.choice(["utf-8", "utf-8-sig", "utf-16"]))

@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import sys
 from collections import Counter
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
@@ -305,7 +304,7 @@ async def test_a_record_after_a_burst_starts_few_workers():
     assert tasks[20] <= tasks[0]
 
 
-@pytest.mark.parametrize("factory", [None, asyncio.eager_task_factory] if sys.version_info >= (3, 12) else [None])
+@pytest.mark.parametrize("factory", [None, asyncio.eager_task_factory])
 @in_client_time
 async def test_each_worker_inherits_the_callers_context_and_keeps_its_own(factory):
     owner = ContextVar("owner")

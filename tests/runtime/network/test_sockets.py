@@ -192,8 +192,7 @@ def test_a_connection_gets_its_probes_and_shows_what_it_holds_and_when_its_peer_
         sockets.keep_alive(client, idle_s=5, interval_s=6, send_timeout_s=7)
         names = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
         assert [client.getsockopt(socket.IPPROTO_TCP, name) for name in names] == [5, 6, 3]
-        if hasattr(socket, "TCP_USER_TIMEOUT"):  # conda's Python 3.11.0 was built without it
-            assert client.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 7000
+        assert client.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 7000
         assert client.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         assert system.port_holder(server.getsockname()[1])[0] == os.getpid()
         assert system.port_holder(client.getsockname()[1]) is None

@@ -103,7 +103,7 @@ def _replacements() -> list[tuple[object, object]]:
     calls = _like(
         os,
         urandom=random.randbytes,
-        cpu_count=lambda: 2,
+        process_cpu_count=lambda: 2,
         getpid=lambda: 1,
         makedirs=_make_folders,
         open=lambda path, *_: Running.process.machine.files.open(str(path), create=True),

@@ -17,7 +17,7 @@ DISK = "/mnt/data"
 DISK_BYTES = 4 << 30
 COMMAND_LIMIT_S = 300
 STOP_LIMIT_S = 60
-PATH = "/usr/sbin:/usr/bin:/opt/walrusmq/bin"
+PATH = "/usr/sbin:/usr/bin:/opt/walrusmq/bin:/opt/python/bin"
 FILES = {
     "passwd": "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/usr/sbin/nologin\n",
     "group": "root:x:0:\nnogroup:x:65534:\n",

@@ -1,10 +1,9 @@
 """Resources that a node could leak into its host process."""
 
 import asyncio
-import gc
 import os
 import threading
-from contextvars import Context, ContextVar
+from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -68,7 +67,7 @@ class Owner:
             if isinstance(timer, asyncio.TimerHandle) and not timer.cancelled():
                 callback, arguments = timer._callback, timer._args
                 timer.cancel()
-                _context_of(timer).run(callback, *arguments)
+                timer.get_context().run(callback, *arguments)
 
         await self._let_tasks_end()
         return [repr(each) for each in self._running()]
@@ -83,14 +82,9 @@ class Owner:
         scheduled = getattr(asyncio.get_running_loop(), "_scheduled", ())  # uvloop doesn't show its timers
         timers = [timer for timer in scheduled if not timer.cancelled() and _is_ours(timer._callback)]
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
-        return [each for each in (*tasks, *timers) if _context_of(each).get(_owner) is self]
+        return [each for each in (*tasks, *timers) if each.get_context().get(_owner) is self]
 
 
 def _is_ours(callback: object) -> bool:
     function = getattr(callback, "func", callback)
     return (getattr(function, "__module__", None) or "").startswith("walrusmq.")
-
-
-def _context_of(work: asyncio.Task | asyncio.TimerHandle) -> Context:
-    """Python 3.11 has no ``get_context``."""
-    return next(each for each in gc.get_referents(work) if isinstance(each, Context))

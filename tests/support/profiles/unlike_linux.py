@@ -26,8 +26,7 @@ def imitate(selector):
             vars(importlib.import_module(module)).pop(name, None)
     for module in (os, socket):
         module.__all__ = [name for name in module.__all__ if hasattr(module, name)]
-    if hasattr(os, "process_cpu_count"):
-        os.process_cpu_count = os.cpu_count  # as os.py has it without sched_getaffinity
+    os.process_cpu_count = os.cpu_count  # as os.py has it without sched_getaffinity
     sys.modules["selectors"].DefaultSelector = selector
     if "shutil" in sys.modules:  # a .pth file has imported it
         importlib.reload(sys.modules["shutil"])

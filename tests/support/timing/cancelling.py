@@ -8,7 +8,7 @@ from typing import Any
 
 async def cancelled_at[T](suspension: int, work: Coroutine[Any, Any, T]) -> T:
     """Await ``work``, and cancel the task at its ``suspension``-th wait (from 1). Return the result if it finishes."""
-    return await _cancelled_at(suspension, work)  # from Python 3.12 on, a task can't run a generator
+    return await _cancelled_at(suspension, work)  # a task can't run a generator
 
 
 @coroutine

@@ -11,6 +11,7 @@ under its own waypoint, and while it holds the journal's lease.
 
 from collections.abc import Collection
 from dataclasses import replace
+from itertools import batched
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.copy.job import Job
@@ -239,7 +240,7 @@ class PartitionCopy:
         per_batch = max(1, min(MAX_BATCH_RECORDS, MAX_BATCH_BYTES // largest_bytes))
         self._is_repairing = True
         try:
-            for some in (keys[at : at + per_batch] for at in range(0, len(keys), per_batch)):
+            for some in batched(keys, per_batch, strict=False):
                 records: Unsent = []
                 for key in some:
                     records += (clocks.wall_ms(), key, None, NO_HEADERS)

@@ -1,6 +1,7 @@
 """``kafka-topics``: lists, creates, describes, grows and deletes topics."""
 
 from collections.abc import Iterable
+from itertools import batched
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.connecting.bootstrap import SECURITY_OPTIONS
@@ -264,8 +265,8 @@ async def _describe(admin: Admin, flags: Flags) -> None:
     names = in_map_order(in_map_order(topics, is_presized=True), is_presized=True)
     moves = await _list_reassignments(admin)
 
-    for start in range(0, len(names), TOPICS_PER_REQUEST):
-        some = {name: topics[name] for name in names[start : start + TOPICS_PER_REQUEST]}
+    for batch in batched(names, TOPICS_PER_REQUEST, strict=False):
+        some = {name: topics[name] for name in batch}
         configs = await _describe_configs(admin, some, are_needed=bool(reports) or only_overrides)
         partitions = await _describe_partitions(admin, some, page_size)
 

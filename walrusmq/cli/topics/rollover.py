@@ -1,6 +1,7 @@
 """``walrusmq rollover``: seal the open segments of a topic, so that the next ones open on other nodes."""
 
 from collections.abc import AsyncIterator, Sequence
+from itertools import batched
 from typing import TYPE_CHECKING
 
 import click
@@ -91,11 +92,8 @@ async def refused_changes(
 ) -> AsyncIterator[ReassignablePartitionResponse]:
     """Send the request for some partitions at a time, and yield the refusals. Raises Failed."""
     request.timeout_ms = TIMEOUT_MS
-    for start in range(0, len(partitions), PARTITIONS_AT_ONCE):
-        named = [
-            ReassignablePartition(partition_index=index, replicas=replicas)
-            for index in partitions[start : start + PARTITIONS_AT_ONCE]
-        ]
+    for some in batched(partitions, PARTITIONS_AT_ONCE, strict=False):
+        named = [ReassignablePartition(partition_index=index, replicas=replicas) for index in some]
         request.topics = [ReassignableTopic(name=topic, partitions=named)]
 
         response: AlterPartitionReassignmentsResponse = await admin.ask(request, version=VERSION)

@@ -20,8 +20,6 @@ FSTAB_FILE = "/etc/fstab"
 MOUNTS_FILE = "/proc/self/mounts"
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
 """See random(4)."""
-#: Some builds of Python lack this name, such as conda-forge's 3.12.0.
-CLOCK_BOOTTIME = 7
 AT_FDCWD = -100
 STATX_BTIME = 0x800
 STATX_BYTES = 256
@@ -58,7 +56,7 @@ class Linux(Posix):
 
     def __init__(self) -> None:
         super().__init__()
-        self.lease_clock = partial(time.clock_gettime, CLOCK_BOOTTIME)
+        self.lease_clock = partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 
     def created_ns(self, path: str) -> int:
         try:

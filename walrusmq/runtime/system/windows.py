@@ -13,6 +13,7 @@ import signal
 import socket
 import subprocess
 import time
+from itertools import batched
 from pathlib import Path
 from typing import Any
 
@@ -149,8 +150,7 @@ class _UnlimitedSelector(selectors.SelectSelector):
         sockets = list(readers | writers)
         readable: list[int] = []
         writable: list[int] = []
-        for first in range(0, len(sockets), MAX_SELECTED):
-            group = set(sockets[first : first + MAX_SELECTED])
+        for group in map(set, batched(sockets, MAX_SELECTED, strict=False)):
             ready = select(readers & group, writers & group, [], 0)
             readable += ready[0]
             writable += ready[1]
