@@ -64,12 +64,18 @@ class Queue:
             world.checks.fail(ACCEPTED_ONCE, f"node {node_id} delivers {record}, accepted at {accepted_us} µs")
 
     def backlog(self) -> list[Sent]:
-        """The promised records that no worker has tried to accept. Empty after data loss, which may reuse offsets."""
+        """The promised records that aren't aborted, and that no worker has tried to accept.
+
+        Empty after data loss, which may reuse offsets.
+        """
         checks = self._world.checks
         if not self.is_used or checks.has_lost_data or WHERE not in checks.records.promised:
             return []
         promised = checks.records.promised[WHERE].by_offset.values()
-        return [record for record in promised if record not in self.answered and not record.is_forfeit]
+        due = [
+            record for record in promised if record.transaction is None or record.transaction.is_committed is not False
+        ]
+        return [record for record in due if record not in self.answered and not record.is_forfeit]
 
 
 class Worker(Client):
