@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.protocol.acls import Operation, ResourceType
-from walrusmq.runtime.timing.time_slicer import TimeSlicer
+from walrusmq.runtime.timing.time_slicer import TimeSlicer, preferred
 from walrusmq.runtime.work.background import import_in_thread
 from walrusmq.runtime.work.tasks import SharedWork
 
@@ -69,9 +69,10 @@ class MetricsPage:
         accept = request.headers.get("accept", "")
         access = UNRESTRICTED if self._access_of is None else self._access_of(request.principal, request.peer)
         sees_names = request.sees_names
-        return await self._scrapes.outcome(
-            (accept, access.identity, sees_names), lambda: self._scrape(accept, access, sees_names=sees_names)
-        )
+        with preferred():
+            return await self._scrapes.outcome(
+                (accept, access.identity, sees_names), lambda: self._scrape(accept, access, sees_names=sees_names)
+            )
 
     async def _scrape(self, accept: str, access: Access, *, sees_names: bool) -> HttpResponse:
         exporter = self._exporter

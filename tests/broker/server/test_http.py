@@ -6,12 +6,14 @@ import socket
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from itertools import count
+from unittest.mock import Mock
 
 import pytest
 from support.systems import needs_files
 from support.waiting import PATIENCE_S
 
-from walrusmq.broker.monitoring.endpoints import endpoints
+from walrusmq.broker.monitoring.endpoints import MetricsPage, endpoints
 from walrusmq.broker.server import http
 from walrusmq.broker.server.http import (
     MAX_CONNECTIONS,
@@ -42,6 +44,28 @@ async def serving(
         yield server
     finally:
         await server.stop()
+
+
+async def test_a_scrape_takes_turns_with_all_other_work_together() -> None:
+    turns = []
+    slicer = TimeSlicer(count().__next__)  # each step uses up a slice
+
+    async def scraping() -> None:
+        async for _ in slicer.each(range(30)):
+            turns.append("scrape")
+
+    async def fetching() -> None:
+        async for _ in slicer.each(count()):
+            turns.append("fetch")
+
+    page = MetricsPage(Metrics("1.2.3", {0: "Produce"}, {}), slicer, scraping)
+    fetches = [asyncio.create_task(fetching()) for _ in range(480)]
+    assert (await page(Mock(headers={}))).status == 200
+    for fetch in fetches:
+        fetch.cancel()
+
+    during = turns[turns.index("scrape") : len(turns) - turns[::-1].index("scrape")]
+    assert 28 <= during.count("fetch") <= 30
 
 
 async def exchange(server: HttpServer, sent: bytes) -> bytes:

@@ -6,7 +6,7 @@ from itertools import count
 
 from support.waiting import PATIENCE_S
 
-from walrusmq.runtime.timing.time_slicer import SLICE_S, TimeSlicer
+from walrusmq.runtime.timing.time_slicer import SLICE_S, TimeSlicer, preferred
 
 
 async def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
@@ -70,3 +70,19 @@ async def test_all_queued_work_shares_one_budget_and_callbacks_dont_wait_for_eve
         assert len(done) - before <= SLICE_S * 1024 + 1
     await asyncio.gather(*requests)
     assert set(done[100:]) == {"request"}
+
+
+async def test_a_task_that_outlives_preferred_work_waits_for_its_turn_again() -> None:
+    slicer = TimeSlicer(count().__next__)
+    order = []
+
+    async def work(name: str) -> None:
+        await slicer.next()
+        order.append(name)
+
+    earlier = [asyncio.create_task(work("earlier")) for _ in range(3)]
+    with preferred():
+        background = asyncio.create_task(work("background"))
+    await asyncio.gather(*earlier, background)
+
+    assert order[-1] == "background"

@@ -6,12 +6,17 @@ one *slice* of `SLICE_S` on the queue. So a hundred large requests delay each ot
 Coroutines use `each` or `run`, and callbacks use `schedule` or `work_off`. If both kinds are waiting, they get
 alternate slices. Callbacks finish work that a client already waits for, such as a sync, so they must not queue behind
 large requests.
+
+Coroutines take turns, so with hundreds of them each waits long for its next slice. Work that someone expects within
+seconds however busy the node is, such as a scrape, is `preferred`: it gets every second turn.
 """
 
 import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
@@ -27,6 +32,27 @@ FIRST_S = 0.0005
 
 type Steps[T] = Generator[None, None, T]
 """Work in steps of a few microseconds each. The generator's return value is the result."""
+
+
+class _Preference:
+    """A task that preferred work starts inherits this, but only until that work ends."""
+
+    is_over = False
+
+
+_preference: ContextVar[_Preference | None] = ContextVar("preference", default=None)
+
+
+@contextmanager
+def preferred() -> Iterator[None]:
+    """Let this block, and the tasks that it waits for, share every second turn of the coroutines."""
+    preference = _Preference()
+    token = _preference.set(preference)
+    try:
+        yield
+    finally:
+        preference.is_over = True
+        _preference.reset(token)
 
 
 class TaskLock:
@@ -58,12 +84,25 @@ class TaskLock:
 class TimeSlicer:
     """Shares out the event loop's time among the long work of one node."""
 
-    __slots__ = ("_callbacks", "_ends_s", "_is_lent", "_is_scheduled", "_waiting", "clock", "large_response")
+    __slots__ = (
+        "_callbacks",
+        "_ends_s",
+        "_is_lent",
+        "_is_scheduled",
+        "_preferred",
+        "_waiting",
+        "_was_preferred",
+        "clock",
+        "large_response",
+    )
 
     def __init__(self, clock: Callable[[], float] | None = None) -> None:
         self.clock = clock or clocks.steady_s
         """Monotonic seconds."""
         self._waiting: deque[asyncio.Future[None]] = deque()
+        self._preferred: deque[asyncio.Future[None]] = deque()
+        self._was_preferred = False
+        """Whether preferred work has had the last turn."""
         self._callbacks: deque[Callable[[], None]] = deque()
         self._is_scheduled = False
         self._is_lent = False
@@ -82,6 +121,8 @@ class TimeSlicer:
         ready = asyncio.get_running_loop().create_future()
         if is_urgent:
             self._waiting.appendleft(ready)
+        elif (preference := _preference.get()) and not preference.is_over:
+            self._preferred.append(ready)
         else:
             self._waiting.append(ready)
 
@@ -140,8 +181,10 @@ class TimeSlicer:
         self._is_lent = False
         if not (was_lent and self._callbacks):
             self._run_callbacks()
-            while self._waiting and not self._is_lent:
-                if not (ready := self._waiting.popleft()).done():
+            while (self._waiting or self._preferred) and not self._is_lent:
+                self._was_preferred = bool(self._preferred) and not (self._was_preferred and self._waiting)
+                turn = self._preferred if self._was_preferred else self._waiting
+                if not (ready := turn.popleft()).done():
                     ready.set_result(None)
                     self._is_lent = True
 
