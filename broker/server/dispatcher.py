@@ -34,6 +34,7 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
+from walrusmq.protocol.layout import MAX_REQUEST_ELEMENTS
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.limits.log_budget import shortened
 from walrusmq.runtime.timing.clocks import Clock
@@ -361,6 +362,9 @@ class Dispatcher:
                 try:
                     steps = codec(route.request, route.version).decode_in_steps(kept, position)
                     request, _ = await self._slicer.run(elements.counting(steps))
+                except TooManyElements:
+                    connection.refuse(_describe_overlong_request(route), slot)
+                    return NO_RESPONSE
                 except MalformedMessage as error:
                     connection.refuse(_describe_malformed_request(route, error), slot)
                     return NO_RESPONSE
@@ -450,6 +454,11 @@ def _with_header(parts: list[Any], route: Route, correlation_id: int) -> list[An
         size += len(part)
     parts[0] = route.pack_header(size, correlation_id)
     return parts
+
+
+def _describe_overlong_request(route: Route) -> str:
+    items = f"more than {MAX_REQUEST_ELEMENTS:,} items, such as topics, partitions or groups"
+    return f"a {API_BY_KEY[route.api_key].name} request has {items}: split it into several"
 
 
 def _describe_malformed_request(route: Route, error: MalformedMessage) -> str:

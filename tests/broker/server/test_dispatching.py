@@ -12,6 +12,7 @@ from walrusmq.broker.server.dispatcher import MAX_KEPT_CLIENT_ID_BYTES, Dispatch
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, SHORT_ELEMENTS, Route, when_ready
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.protocol.frames import decode_response, encode_request
+from walrusmq.protocol.layout import MAX_REQUEST_ELEMENTS
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest, OffsetCommitResponse
@@ -114,6 +115,19 @@ async def test_a_malformed_request_is_named_and_closes_behind_the_earlier_respon
 
     assert (answered(client), client.end[0], len(handlers.calls)) == ([1], "closed", 1)
     assert ["a malformed DeleteGroups v2 request" in line for line in caplog.messages] == [True]
+
+
+async def test_a_request_with_too_many_items_is_logged_with_the_limit(port, handlers, caplog):
+    client = port.connect()
+    request = frame(1, DeleteGroupsRequest(groups_names=["g"] * (MAX_REQUEST_ELEMENTS + 1)))
+
+    client.send(request)
+    await asyncio.sleep(1)
+
+    assert (client.end[0], handlers.calls) == ("closed", [])
+    (line,) = caplog.messages
+    assert "a DeleteGroups request has more than 131,072 items" in line
+    assert "malformed" not in line
 
 
 @pytest.mark.parametrize("delay", ["none", "deferred", "coroutine", "both"])
