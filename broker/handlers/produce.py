@@ -37,6 +37,7 @@ from walrusmq.broker.handlers.guards.needs import ALTER, TOPIC, WRITE, each_topi
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
 from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finish_response, refuse_unread
+from walrusmq.broker.handlers.records.refused_batches import error_behind, note_refusal
 from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.broker.server.client_activity import Writing
 from walrusmq.broker.server.handling import (
@@ -133,11 +134,13 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
     led = context.node.led
     forwarded = led.batch_forwarder.forwarded
     activity = context.connection.activity
+    refused = context.connection.refused_batches
 
     for topic in topics:
         if not topic.partition_data:
             continue
-        if (topic.topic_id if has_ids else topic.name) in activity.writes:
+        key = topic.topic_id if has_ids else topic.name
+        if key in activity.writes:
             activity.only_topic = None
         else:
             _note_first_write(request, topic, context)
@@ -155,14 +158,16 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
             answered.partition_responses.append(part)
             partition = partitions.get(data.index) if partitions is not None else None
             if partition is None:
-                partition = led.get(topic.topic_id if has_ids else topic.name, data.index)
+                partition = led.get(key, data.index)
             if not request.acks:
                 answer.unreported.append((topic.name or topic.topic_id, part, records_in(data.records)))
 
             if not has_legal_acks:
                 refuse_unread(part, ErrorCode.INVALID_REQUIRED_ACKS)
+            elif refused and (code := error_behind(refused, key, data.index, data.records)):
+                refuse_unread(part, code)
             elif partition is None:
-                answer.forward_or_refuse(topic.topic_id if has_ids else topic.name, data, part)
+                answer.forward_or_refuse(key, data, part)
             elif forwarded and answer.has_forwarded(partition):  # this node became its leader between two slices
                 answer.forward(partition.topic_id, data, part)
             else:
@@ -173,6 +178,9 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
                     answer.append(partition, batch, part)
                 except KafkaError as error:
                     fail(part, error, partition.log_start_offset)
+
+            if part.error_code:
+                note_refusal(refused, key, data.index, data.records, part.error_code)
             yield
 
 
@@ -342,7 +350,7 @@ class PendingProduce:
             memory.resume()
 
         log_start_offset = -1 if topic is None else topic.partitions[part.index].log_start_offset
-        if self._waits.pop(id(part), None) is None:
+        if not self._end_wait(topic_id, part, outcome):
             part = PartitionProduceResponse()
         if isinstance(outcome, KafkaError):
             self._report_refusal(part, outcome, log_start_offset)
@@ -382,7 +390,7 @@ class PendingProduce:
         outcome: Appended | KafkaError,
     ) -> None:
         """Handle the outcome of a queued batch."""
-        if self._waits.pop(id(part), None) is None:
+        if not self._end_wait(partition.topic_id, part, outcome):
             part = PartitionProduceResponse()  # the request has timed out, and only the metrics need to know
         if isinstance(outcome, KafkaError):
             self._report_refusal(part, outcome, partition.log_start_offset)
@@ -392,6 +400,15 @@ class PendingProduce:
             if self._acks == 0:
                 self._stop_waiting_for_syncs()
         self._finish_if_done()
+
+    def _end_wait(self, topic_id: bytes, part: PartitionProduceResponse, outcome: Appended | KafkaError) -> bool:
+        """A queued or forwarded batch has its outcome. False if its request has already timed out."""
+        _, queued = self._waits.pop(id(part), (None, None))
+        context = self._context
+        if queued is not None and isinstance(outcome, KafkaError) and (topic := context.node.image.topic(topic_id)):
+            key = topic_id if context.api_version >= FIRST_VERSION_WITH_IDS else topic.name
+            note_refusal(context.connection.refused_batches, key, part.index, queued.batch, outcome.code)
+        return queued is not None
 
     def _stop_waiting_for_syncs(self) -> None:
         """With acks=0, continue with the connection's next request once no batch is queued."""

@@ -44,6 +44,7 @@ from walrusmq.runtime.system import system
 from walrusmq.runtime.timing.clocks import Clock
 
 if TYPE_CHECKING:
+    from walrusmq.broker.handlers.records.refused_batches import RefusedBatches
     from walrusmq.broker.server.login import Login
     from walrusmq.runtime.tls.connection import TlsConnection
 
@@ -130,6 +131,7 @@ class Connection(ClientSocket):
         "min_frame_bytes",
         "opened_at",
         "outgoing",
+        "refused_batches",
         "when_lost",
     )
 
@@ -153,6 +155,7 @@ class Connection(ClientSocket):
         self.client_id_bytes = b""
         #: The fast path, which gets each request before it is decoded. It skips the checks of ACLs and quotas, so it
         #: must be dropped when those or the principal change.
+        self.refused_batches: RefusedBatches = {}
         self.fast_path: FastPath | None = None
 
         #: When the last whole request came, or the connection was made, in monotonic seconds.

@@ -10,7 +10,7 @@ from warnings import simplefilter
 
 import pytest
 from simulation.brokers.mistakes import MISTAKES, Mistake, planted, play
-from simulation.brokers.scenarios import PLANS, drops
+from simulation.brokers.scenarios import PLANS, drops, leases
 from simulation.brokers.scene import Script
 from simulation.brokers.world import BrokerWorld, digest
 from simulation.seeds import HASH_SEED, run_seeds
@@ -82,6 +82,13 @@ def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: 
 @pytest.mark.parametrize("seed", seeds(10, 500))
 def test_a_second_fault_around_a_drop_breaks_no_promise(process: Executor, seed: int) -> None:
     check, text = process.submit(play, drops.a_second_fault_strikes_during_or_after_a_drop, seed=seed + 1).result()
+    assert not check, text
+
+
+@pytest.mark.parametrize("seed", seeds(2, 100))
+def test_a_producer_that_retries_in_order_meets_no_gap_at_a_former_leader(process: Executor, seed: int) -> None:
+    script = leases.the_lease_of_a_former_leader_lapses_between_two_batches
+    check, text = process.submit(play, script, seed=seed + 1).result()
     assert not check, text
 
 

@@ -12,6 +12,7 @@ from typing import Any
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_responses import refusal
+from walrusmq.broker.handlers.records.refused_batches import note_refusal
 from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_RESPONSE, FramedOutcome, Route, Unanswered
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.codec import codec
@@ -94,6 +95,7 @@ class ProduceFastPath:
         "_now_ms",
         "_origin",
         "_prefix",
+        "_refused",
         "_sender",
         "_size_at",
         "_suffix_bytes",
@@ -121,6 +123,7 @@ class ProduceFastPath:
         self._led_topics: dict[Any, dict[int, Partition]] = led.by_name if topic.name else led.by_id
         self._topic_key = topic.name or topic.topic_id
         self._sender = context.connection.sender
+        self._refused = context.connection.refused_batches
         self._acks = request.acks
         self._timeout_s = longest_wait_s(request.timeout_ms)
         self._topic = TopicProduceData(name=topic.name, topic_id=topic.topic_id)
@@ -173,6 +176,8 @@ class ProduceFastPath:
             return None
         if self._led.batch_forwarder.forwarded and self._led.must_wait(self._sender):
             return None
+        if self._refused and (self._topic_key, index) in self._refused:
+            return None
 
         suffix_bytes = self._suffix_bytes
         if suffix_bytes:
@@ -209,6 +214,7 @@ class ProduceFastPath:
         except KafkaError as error:
             if not self._acks:
                 report_dropped(records_in(batch), partition.topic, str(error), self._context)
+            note_refusal(self._refused, self._topic_key, index, batch, error.code)
             return self._build_refusal(partition, error)
 
         metrics = self._metrics

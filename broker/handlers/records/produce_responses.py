@@ -100,6 +100,8 @@ def finish_response(response: ProduceResponse, acks: int, context: Context) -> P
         for code, count in codes.items():
             if code:
                 context.node.metrics.count_error(PRODUCE_KEY, code, count)
+        if ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER in codes:
+            _report_gap(response, context)
 
         if context.api_version >= FIRST_PRODUCE_WITH_LEADERS:
             add_leader_hints(response, context)
@@ -107,6 +109,17 @@ def finish_response(response: ProduceResponse, acks: int, context: Context) -> P
             return CLOSE_CONNECTION
 
     return response if acks else NO_RESPONSE
+
+
+def _report_gap(response: ProduceResponse, context: Context) -> None:
+    """Log the first batch that is out of order. Its producer may now store records twice, and say nothing."""
+    for topic in response.responses:
+        for part in topic.partition_responses:
+            if part.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                known = context.node.image.topic(topic.name or topic.topic_id)
+                partition = f"{known.name if known else 'a deleted topic'}/{part.index}"
+                context.connection.report(f"OUT_OF_ORDER_SEQUENCE_NUMBER for {partition}: {part.error_message}")
+                return
 
 
 def add_leader_hints(response: ProduceResponse, context: Context) -> None:

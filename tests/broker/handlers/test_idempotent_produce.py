@@ -81,7 +81,7 @@ async def test_a_flood_of_producers_on_one_connection_does_not_evict_other_produ
         assert await put_sequence(wire, 5, 0) == (0, 0)
 
 
-async def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path: Path) -> None:
+async def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path: Path, caplog) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         producer = await new_producer(wire)
@@ -89,6 +89,32 @@ async def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path:
         assert await put_sequence(wire, producer, 2) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
         assert await put_sequence(wire, producer, 1) == (0, 1)
         assert await put_sequence(wire, producer, 2) == (0, 2)
+
+    (line,) = [line for line in caplog.messages if "OUT_OF_ORDER_SEQUENCE_NUMBER for t/0" in line]
+    assert "sequence number 2 where 1 is next" in line
+
+
+async def test_the_batches_behind_a_refused_one_wait_for_its_retry(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        producer = await new_producer(wire)
+        missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1
+        assert await put_sequence(wire, producer, 0) == missing
+        await create_topic(wire, "t")
+        assert [await put_sequence(wire, producer, sequence) for sequence in (1, 2)] == [missing] * 2
+        assert [await put_sequence(wire, producer, sequence) for sequence in (0, 1, 2)] == [(0, 0), (0, 1), (0, 2)]
+
+
+@pytest.mark.parametrize(("sequence", "refusals"), [(1, 1), (7, 0)])
+async def test_a_producer_that_has_retried_elsewhere_is_refused_once_at_most(tmp_path, sequence, refusals) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as elsewhere:
+        producer = await new_producer(wire)
+        await put_sequence(wire, producer, 0)
+        await create_topic(wire, "t")
+        for earlier in range(sequence):
+            assert await put_sequence(elsewhere, producer, earlier) == (0, earlier)
+
+        answers = [await put_sequence(wire, producer, sequence) for _ in range(refusals + 1)]
+        assert answers[-1] == (0, sequence)
 
 
 async def test_an_unknown_producer_can_start_at_any_sequence_number(tmp_path: Path) -> None:

@@ -84,11 +84,14 @@ class Producer(Client):
             request = ProduceRequest(acks=self.chance.choice([1, -1]), timeout_ms=timeout_ms, topic_data=[topic])
             answers.append(answer := wire.send(request, 9))
             answer.add_done_callback(lambda done, record=record: self._answered(node_id, record, done.result()))
-            if self.chance.random() < 0.5:
-                await asyncio.sleep(self.chance.uniform(0, 0.005))
+            await self._pause_between_batches()
         responses = [await answer for answer in answers]
         await asyncio.sleep(0)
         return [_part(each).error_code if each else ErrorCode.REQUEST_TIMED_OUT for each in responses]
+
+    async def _pause_between_batches(self) -> None:
+        if self.chance.random() < 0.5:
+            await asyncio.sleep(self.chance.uniform(0, 0.005))
 
     def _answered(self, node_id: int, record: Sent, response: Any) -> None:
         statistics = self.world.statistics
@@ -132,6 +135,9 @@ class IdempotentProducer(Producer):
         while unacknowledged:
             codes = await self._send(unacknowledged)
             failed = [place for place, code in enumerate(codes) if code]
+            if ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER in codes and self._forfeits == self.checks.records.forfeits:
+                # librdkafka would begin a new epoch, and send again what was stored without an answer.
+                self.checks.fail(READ_ONCE, f"{self.name} has sent its batches in order, but got the errors {codes}")
             if failed and codes[failed[0]] not in NOT_WRITTEN + UNKNOWN:
                 if self._forfeits == self.checks.records.forfeits:
                     self.checks.fail(READ_ONCE, f"{unacknowledged[failed[0]][0]} got error {codes[failed[0]]}")
@@ -141,6 +147,16 @@ class IdempotentProducer(Producer):
             if failed:
                 await self.back_off()
         return True
+
+
+class StarvedProducer(IdempotentProducer):
+    """While it is starved, it stalls after a batch. It then sends the next one before it reads the answer."""
+
+    is_starved = False
+
+    async def _pause_between_batches(self) -> None:
+        while self.is_starved:  # noqa: ASYNC110 (a script sets it from outside the loop)
+            await asyncio.sleep(0.01)
 
 
 class Consumer(Client):

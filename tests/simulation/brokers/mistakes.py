@@ -28,6 +28,7 @@ from simulation.brokers.scenarios import (
     failovers,
     flipped_bits,
     freezes,
+    leases,
     lost_markers,
     nearby,
     one_replica,
@@ -657,6 +658,15 @@ DROPS = (
     ),
 )
 
+LEASES = (
+    Mistake(
+        "a refusal isn't passed on to the next batch",
+        leases.the_lease_of_a_former_leader_lapses_between_two_batches,
+        checks.READ_ONCE,
+        (Edit("broker.handlers.records.refused_batches:error_behind", "return refusal.code", "return None"),),
+    ),
+)
+
 MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_REPLICA + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
 MISTAKES += SLOW_DISKS + FOLLOWER_READS + ANSWERS
-MISTAKES += ALL_AT_ONCE + DROPS
+MISTAKES += ALL_AT_ONCE + DROPS + LEASES
