@@ -25,7 +25,7 @@ $ produce new dump --json
 ! dump is a dump, so the records in it are sent. --input says so explicitly.
 | {"topic": "new", "records": 1}
 $ produce new dump --json -K u
-! Warning: the name dump is sent, not the file. --input sends its records, --file all of it.
+! Warning: the name dump is sent, not the file. --input sends its records, and --file all of it. To send the name, pipe it in.
 ! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
 = exit 1
 % produce new
@@ -70,7 +70,7 @@ $ produce never a
 $ produce t --file photo
 | sent 1 record to t
 $ produce t --file rows.csv
-! Warning: rows.csv is sent as one record. --input sends the records in it.
+! rows.csv is sent as one record. --input sends the records in it.
 ! walrusmq produce: --file sends one record, and the file has more than 0 MiB
 = exit 1
 

@@ -166,19 +166,29 @@ $ produce t -n -K :
 ! walrusmq produce: line 3 has no ':' after a key
 = exit 1
 
-## A file that is named as a value is pointed out
+## A file's name is sent as a value, unless that is the only value and the file has records
 >>> line = '{"topic":"t","partition":0,"offset":0,"timestamp":1,"value":"v"}\n'; file("dump", line); file("bare", '{"value":"v"}'); file("f.csv", "a"); file("f.json", "1"); file("F.JSONL.gz", "1")
+>>> file("cat.jpg", "picture"); file("notes.txt", "a line")
+$ produce t -n cat.jpg
+| record 1: value cat.jpg
+| would send 1 record to t
+$ produce t -n notes.txt
+| record 1: value notes.txt
+| would send 1 record to t
+$ produce t -n f.json
+| record 1: value f.json
+| would send 1 record to t
+$ produce t -n f.csv
+! Warning: the name f.csv is sent, not the file. --input sends its records, and --file all of it. To send the name, pipe it in.
+| record 1: value f.csv
+! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
 $ produce t -n a dump
-! Warning: the name dump is sent, not the file. --input sends its records, --file all of it.
 | record 1: value a
 | record 2: value dump
-! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+| would send 2 records to t
 $ produce t -n dump dump --json
-! Warning: the name dump is sent, not the file. --input sends its records, --file all of it.
-| {"topic": "t", "records": 2, "dry_run": true, "first_records": [{"key": null, "value": "dump"}, {"key": null, "value": "dump"}], "warnings": ["the name dump is sent, not the file. --input sends its records, --file all of it."]}
-! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+| {"topic": "t", "records": 2, "dry_run": true, "first_records": [{"key": null, "value": "dump"}, {"key": null, "value": "dump"}], "warnings": []}
 $ produce t -n --file dump --json
 ! dump is a dump, so the records in it are sent. --input says so explicitly.
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "v"}], "warnings": []}
@@ -186,27 +196,22 @@ $ produce t -n --file dump
 | record 1: value {"topic":"t","partition":0,"offset":0,"timestamp":1,"value":"v"}\n
 | would send 1 record to t
 $ produce t -n --file bare --json
-! Warning: bare is sent as one record. --input sends the records in it.
-| {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "{\"value\":\"v\"}"}], "warnings": ["bare is sent as one record. --input sends the records in it."]}
-! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+| {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "{\"value\":\"v\"}"}], "warnings": []}
 $ produce t -n bare --json
-! Warning: the name bare is sent, not the file. --input sends its records, --file all of it.
-| {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "bare"}], "warnings": ["the name bare is sent, not the file. --input sends its records, --file all of it."]}
+! Warning: the name bare is sent, not the file. --input sends its records, and --file all of it. To send the name, pipe it in.
+| {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "bare"}], "warnings": ["the name bare is sent, not the file. --input sends its records, and --file all of it. To send the name, pipe it in."]}
 ! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
 = exit 1
 $ produce t -n --file f.csv
-! Warning: f.csv is sent as one record. --input sends the records in it.
+! f.csv is sent as one record. --input sends the records in it.
 | record 1: value a
-! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+| would send 1 record to t
 $ produce t -n --file f.json --json
 | {"topic": "t", "records": 1, "dry_run": true, "first_records": [{"key": null, "value": "1"}], "warnings": []}
 $ produce t -n --file F.JSONL.gz
-! Warning: F.JSONL.gz is sent as one record. --input sends the records in it.
+! F.JSONL.gz is sent as one record. --input sends the records in it.
 | record 1: value 1
-! walrusmq produce: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+| would send 1 record to t
 $ produce t -n -i F.JSONL.gz
 | item 1: value 1
 | would send 1 record to t

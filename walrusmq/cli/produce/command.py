@@ -15,7 +15,7 @@ from walrusmq.cli.parsing.paths import ExpandedFile
 from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import sending
 from walrusmq.cli.produce.loads import QUESTION, Load, send_loads
-from walrusmq.cli.produce.named_files import open_named_dump, warn_of_named_files
+from walrusmq.cli.produce.named_files import open_named_dump, point_out_named_files
 from walrusmq.cli.produce.notices import Notices
 from walrusmq.cli.produce.record_dumps import MAX_RECORD_BYTES, Headers, InputRecord
 from walrusmq.cli.produce.record_formats import FORMATS, format_of
@@ -221,7 +221,7 @@ async def produce(
             loads.append(Load(file, syntax, name=str(file.name) if file and len(inputs) > 1 else ""))
 
     notices = Notices(yes=yes)
-    warn_of_named_files(values, files, notices.show, as_json=as_json)
+    point_out_named_files(values, files, notices.show)
 
     given = [_from_argument(value, separator) for value in values]
     given += [InputRecord(None, await _whole(file)) for file in files]

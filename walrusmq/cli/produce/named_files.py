@@ -15,6 +15,8 @@ from walrusmq.cli.produce.record_formats import BadInput, RecordReader, format_o
 from walrusmq.cli.produce.record_input import CHUNK_BYTES, Input
 from walrusmq.cli.produce.syntax import Syntax
 
+FORMATS_OF_RECORDS = ("csv", "jsonl")
+
 
 def open_named_dump(values: Sequence[str], files: Sequence[BinaryIO]) -> BinaryIO | None:
     """The dump that the only ``--file`` or value names. With ``--json``, nobody means its name or text as a record."""
@@ -26,18 +28,29 @@ def open_named_dump(values: Sequence[str], files: Sequence[BinaryIO]) -> BinaryI
     return file if first is not None and None not in (first.partition, first.timestamp_ms) else None
 
 
-def warn_of_named_files(values: Sequence[str], files: Sequence[BinaryIO], note: Note, *, as_json: bool) -> None:
-    """Warn if the user probably means the records in a file."""
+def point_out_named_files(values: Sequence[str], files: Sequence[BinaryIO], note: Note) -> None:
+    """Mention ``--input`` beside a file of records. The name of any other file is a usual value, such as a job."""
     if "-" in values:
         note(warning("- is sent as a value. To read standard input, leave it out"))
-    elif name := next(filter(os.path.isfile, values), None):
-        remedy = "--input sends its records, --file all of it"
-        note(warning(f"the name {name} is sent, not the file. {remedy}"))
+    elif len(values) == 1 and _is_file_of_records(values[0]):
+        remedy = "--input sends its records, and --file all of it. To send the name, pipe it in"
+        note(warning(f"the name {values[0]} is sent, not the file. {remedy}"))
 
     for file in files:
-        has_records = format_of(str(file.name)) in ("csv", "jsonl") or (as_json and _first_record(file) is not None)
-        if has_records:
-            note(warning(f"{file.name} is sent as one record. --input sends the records in it"))
+        if format_of(str(file.name)) in FORMATS_OF_RECORDS:
+            note(f"{file.name} is sent as one record. --input sends the records in it.")
+
+
+def _is_file_of_records(name: str) -> bool:
+    """Whether it is a table, or has JSON lines."""
+    if not (os.path.isfile(name) and os.access(name, os.R_OK)):
+        return False
+    if (by_name := format_of(name)) != "lines":
+        return by_name in FORMATS_OF_RECORDS
+
+    with open(name, "rb") as file:
+        line = file.readline(CHUNK_BYTES).strip()
+    return line.startswith(b"{") and line.endswith(b"}")
 
 
 def _first_record(file: BinaryIO) -> InputRecord | None:
