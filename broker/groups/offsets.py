@@ -53,6 +53,8 @@ class CommittedOffset(NamedTuple):
     """The id of the client, if it committed in a transaction without naming a member. No rebalance stops it."""
     first_commit_ms: int = -1
     """When this offset was first committed, if it has been committed again since. Kept in memory only."""
+    first_partition_count: int = 0
+    """How many partitions the topic had at the group's first commit in it. Any others are newer than the group."""
 
     @property
     def moved_ms(self) -> int:
@@ -194,6 +196,7 @@ def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset
             expire_timestamp=committed.expire_ms,
             topic_id=committed.topic_id,
             unchecked_client=committed.unchecked_client,
+            first_partition_count=committed.first_partition_count,
         ),
     )
 
@@ -219,6 +222,7 @@ def committed_of(value: OffsetCommitValue) -> CommittedOffset:
         expire_ms=value.expire_timestamp,
         topic_id=value.topic_id,
         unchecked_client=value.unchecked_client,
+        first_partition_count=value.first_partition_count,
     )
 
 

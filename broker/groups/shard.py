@@ -120,7 +120,8 @@ class GroupShard:
             if value is None:
                 self._remove_offset(key.group, (key.topic, key.partition))
             else:
-                self._set_offset(key.group, (key.topic, key.partition), committed_of(value), producer_id)
+                committed = self._with_first_count(key.group, key.topic, committed_of(value))
+                self._set_offset(key.group, (key.topic, key.partition), committed, producer_id)
                 self.may_be_stale = True
         elif isinstance(key, GroupMetadataKey):
             if value is not None or not isinstance(self._stored.get(key.group), StoredGroup):
@@ -342,6 +343,7 @@ class GroupShard:
             self.effects.append(Reply(to, error))
             return
 
+        committed = {key: self._with_first_count(group_id, key[0], value) for key, value in committed.items()}
         owner = _owner_of(committed)
         producer_id = NO_PRODUCER_ID if origin is None or origin.ticket is None else origin.ticket.producer_id
         _adjust(self._commits_in_flight, group_id, 1)
@@ -369,6 +371,16 @@ class GroupShard:
 
         records = [offset_record(group_id, key, value) for key, value in committed.items()]
         self.effects.append(Write(records, written, partial(self._answer, to), origin))
+
+    def _with_first_count(self, group_id: str, topic: str, committed: CommittedOffset) -> CommittedOffset:
+        """Each offset repeats the count of the group's first one in the topic, which compaction will remove."""
+        if committed.first_partition_count or self._is_stale(topic, committed):
+            return committed
+
+        earlier = next(iter(self.offsets.of(group_id).get(topic, {}).values()), None)
+        if earlier is None or self._is_stale(topic, earlier):
+            return committed._replace(first_partition_count=len(self.image.topics_by_name[topic].partitions))
+        return committed._replace(first_partition_count=earlier.first_partition_count)
 
     def check_connection(self, producer_id: int, connected_ms: float) -> None:
         """Raise OldConnection if a producer may have committed offsets on a newer connection."""

@@ -130,7 +130,7 @@ async def _group_response(
         offsets = committed.of(requested.group_id)
         topics = _all_committed_topics(offsets, context) if requested.topics is None else requested.topics
         async for topic in size.each(topics, context.slicer):
-            answered = await _topic_response(topic, context, offsets)
+            answered = await _topic_response(topic, context, offsets, requested)
             if unstable:
                 await _mark_unstable(answered, unstable, context)
             size.grow(len(answered.partitions), sum(len(part.metadata or "") for part in answered.partitions))
@@ -173,7 +173,7 @@ def _all_committed_topics(offsets: OffsetsByTopic, context: Context) -> list[Off
 
 
 async def _topic_response(
-    requested: OffsetFetchRequestTopics, context: Context, offsets: OffsetsByTopic
+    requested: OffsetFetchRequestTopics, context: Context, offsets: OffsetsByTopic, group: OffsetFetchRequestGroup
 ) -> OffsetFetchResponseTopics:
     name = requested.name
     error_code = ErrorCode.NONE
@@ -189,9 +189,11 @@ async def _topic_response(
         error_code = refusal.code
 
     by_partition = offsets.get(name, {})
+    any_offset = next(iter(by_partition.values()), NOT_COMMITTED)
     return OffsetFetchResponseTopics(
         name=name,
         topic_id=requested.topic_id,
+        first_partition_count=any_offset.first_partition_count if group.include_first_counts else 0,
         partitions=[
             _partition(index, by_partition.get(index, NOT_COMMITTED), error_code)
             async for index in context.slicer.each(requested.partition_indexes)

@@ -29,6 +29,8 @@ class OffsetCommitValue:
     topic_id: bytes = field(Uuid, "4+", tag=0, ignorable=True)
     unchecked_client: str | None = field(String, "4+", tag=FIRST_OWN_TAG, nullable="4+", default=None, ignorable=True)
     """The id of the client, if it committed in a transaction without naming a member. Kafka lacks this field."""
+    first_partition_count: int = field(Int32, "4+", tag=FIRST_OWN_TAG + 1, ignorable=True)
+    """How many partitions the topic had at the group's first commit in it, or 0. Kafka lacks this field."""
 
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")

@@ -1,5 +1,6 @@
 """OffsetFetch: read a group's committed offsets. Since version 8, a request may name several groups (KIP-709)."""
 
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 
@@ -29,6 +30,8 @@ class OffsetFetchRequestGroup:
     member_id: str | None = field(String, "9+", default=None, nullable="9+", ignorable=True)
     member_epoch: int = field(Int32, "9+", default=-1, ignorable=True)
     topics: list[OffsetFetchRequestTopics] | None = field(Array(OffsetFetchRequestTopics), "8+", nullable="8+")
+    include_first_counts: bool = field(Bool, "8+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: fill in each topic's ``first_partition_count``."""
 
 
 @message(api_key=9, kind="request", versions="1-10", flexible="6+")
@@ -78,6 +81,8 @@ class OffsetFetchResponseTopics:
     name: str = field(String, "8-9", ignorable=True)
     topic_id: bytes = field(Uuid, "10+", ignorable=True)
     partitions: list[OffsetFetchResponsePartitions] = field(Array(OffsetFetchResponsePartitions), "8+")
+    first_partition_count: int = field(Int32, "8+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: how many partitions the topic had at the group's first commit in it. 0 if there was none."""
 
 
 @struct

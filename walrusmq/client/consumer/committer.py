@@ -1,6 +1,7 @@
 """Decides when and what a group member commits, and sends the commits.
 
 Automatic commits follow a heartbeat once their interval has passed, and come before the member gives up partitions.
+A group with "latest" also commits where it begins in a partition, since the end will be elsewhere after a restart.
 
 Three rules hold. Only records that the user has handled are committed, and only once all that their readers had
 enqueued by then is stored. An offset from a deleted topic is never committed for a new topic of the same name.
@@ -12,7 +13,7 @@ A partition is *in doubt* while it is unknown whether a transaction has committe
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
@@ -151,6 +152,31 @@ class Committer:
         finally:
             self._pending.remove(done)
             done.set_result(None)
+
+    async def commit_beginnings(self, positions: Sequence[Position]) -> None:
+        """Commit where the group begins in partitions that have handed out no record yet.
+
+        If that fails for now, or a partition's leader hasn't told its end, the next commit makes up for it.
+        """
+
+        def beginnings() -> Offsets:
+            return {
+                position: offset
+                for position in positions
+                if position.committed is None
+                and self._fetcher.has(position)
+                and (offset := position.committable) is not None
+            }
+
+        if not positions:
+            return
+
+        try:
+            await self._send_until_stored(beginnings)
+        except ClientError as error:
+            if not may_pass(error):
+                raise
+            log.warning("group %s: %s; a restart before its next commit may skip records", self._member.group, error)
 
     async def commit_if_due(self) -> None:
         """Commit automatically if the interval has passed, and the member is in the group. This waits for no record."""

@@ -31,6 +31,7 @@ from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
+    OffsetFetchResponseGroup,
 )
 
 FIRST_VERSION_WITH_IDS = 10
@@ -76,22 +77,8 @@ async def fetch_some_committed(
     Returns the committed offsets, and the errors of the partitions that need a retry, for example because an open
     transaction has their offsets.
     """
-    topics = None
-    if partitions is not None:
-        topics = [
-            OffsetFetchRequestTopics(name=name, partition_indexes=numbers)
-            for name, numbers in by_topic(partitions).items()
-        ]
-    request = OffsetFetchRequest(
-        groups=[OffsetFetchRequestGroup(group_id=group, topics=topics)], require_stable=require_stable
-    )
-
-    def codes(response: OffsetFetchResponse) -> list[int]:
-        return [result.error_code for result in response.groups]
-
-    response = await cluster.ask_coordinator(group, request, codes)
-    result = the_one(response.groups, f"the offsets of group {group}")
-    check(result.error_code, f"the offsets of group {group}")
+    asked = OffsetFetchRequestGroup(group_id=group, topics=None if partitions is None else _as_topics(partitions))
+    result = await _fetch(cluster, asked, require_stable=require_stable)
 
     committed = {}
     pending = {}
@@ -106,6 +93,36 @@ async def fetch_some_committed(
                 committed[where] = Commit(partition.committed_offset, partition.metadata or "")
 
     return committed, pending
+
+
+async def find_added_partitions(
+    cluster: Cluster, group: str, partitions: Collection[TopicPartition]
+) -> set[TopicPartition]:
+    """Those of the partitions that were added after the group's first commit in their topic. Kafka names none."""
+    asked = OffsetFetchRequestGroup(group_id=group, topics=_as_topics(partitions), include_first_counts=True)
+    result = await _fetch(cluster, asked, require_stable=False)
+
+    counts = {topic.name: topic.first_partition_count for topic in result.topics}
+    return {where for where in partitions if 0 < counts.get(where.topic, 0) <= where.partition}
+
+
+def _as_topics(partitions: Iterable[TopicPartition]) -> list[OffsetFetchRequestTopics]:
+    return [
+        OffsetFetchRequestTopics(name=name, partition_indexes=numbers) for name, numbers in by_topic(partitions).items()
+    ]
+
+
+async def _fetch(cluster: Cluster, asked: OffsetFetchRequestGroup, *, require_stable: bool) -> OffsetFetchResponseGroup:
+    def codes(response: OffsetFetchResponse) -> list[int]:
+        return [result.error_code for result in response.groups]
+
+    request = OffsetFetchRequest(groups=[asked], require_stable=require_stable)
+    response = await cluster.ask_coordinator(asked.group_id, request, codes)
+
+    what = f"the offsets of group {asked.group_id}"
+    result: OffsetFetchResponseGroup = the_one(response.groups, what)
+    check(result.error_code, what)
+    return result
 
 
 async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:

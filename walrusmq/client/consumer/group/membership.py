@@ -23,7 +23,8 @@ from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, NOT_THE_COORDINATOR, Cluster
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.frozen_clock import ADVICE, cannot_wait, is_frozen
-from walrusmq.client.offsets.committed import fetch_some_committed
+from walrusmq.client.offsets.committed import fetch_some_committed, find_added_partitions
+from walrusmq.client.offsets.lookups import EARLIEST
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
@@ -509,8 +510,12 @@ class Group:
             if ready := partitions.difference(pending):
                 log.info("group %s: reading %s", member.group, ", ".join(map(str, sorted(ready))))
                 offsets = {where: commit.offset for where, commit in committed.items()}
-                begun = await self._find_begun_topics({where.topic for where in ready - offsets.keys()})
-                added = reader.add({where: offsets.get(where) for where in sorted(ready)}, topic_ids, begun)
+                unbegun = ready - offsets.keys() if reader.begins_at_end else frozenset()
+                newer = await find_added_partitions(self._cluster, member.group, unbegun) if unbegun else set()
+                added = reader.add({where: offsets.get(where) for where in sorted(ready)}, topic_ids)
+                for position in added:
+                    if position.where in newer:
+                        position.start_at = EARLIEST
                 member.owned |= ready
 
                 for position in added:
@@ -518,6 +523,7 @@ class Group:
                 try:
                     await reader.located(added)
                     await self._listeners.call(self._listeners.on_assigned, ready)
+                    await self.committer.commit_beginnings([each for each in added if each.where in unbegun])
                 except ClientError:  # the next join adds these partitions again
                     self._forget(ready)
                     raise
@@ -535,16 +541,6 @@ class Group:
             reader.fetcher.notify()
             self._outages.record(JOINING, pending[min(pending)])
             await asyncio.sleep(RETRY_S)
-
-    async def _find_begun_topics(self, names: set[str]) -> set[str]:
-        """Those of these topics in which the group has an offset, so that "latest" no longer applies to them."""
-        if not names or not self._reader.begins_at_end:
-            return set()
-
-        topics = filter(None, map(self._cluster.metadata.topics.get, names))
-        partitions = [TopicPartition(topic.name, number) for topic in topics for number in range(len(topic.leaders))]
-        committed, pending = await fetch_some_committed(self._cluster, self.member.group, partitions)
-        return {where.topic for where in (*committed, *pending)}
 
     async def _revoke(self, partitions: Partitions) -> None:
         """Finish the records in progress, commit them, and release the partitions."""
