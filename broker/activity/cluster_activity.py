@@ -221,7 +221,7 @@ class ClusterActivity:
         """The reported groups: first those with members, then those that committed last. So limits drop the dead."""
         # Two nodes may report a group while it moves.
         found = {group.group_id: group for reported in self._reports for group in reported.groups}
-        return sorted(found.values(), key=lambda group: (not group.members, -group.committed_ms))
+        return sorted(found.values(), key=lambda group: (not group.members, -group.active_ms))
 
     async def record_times(self, records: Iterable[RecordPlace]) -> dict[RecordPlace, int]:
         """When records were written, in ms since 1970, according to the nodes that hold them.

@@ -100,7 +100,7 @@ class KafkaMetrics:
             self._add(kafka_names.TRANSACTION_OPEN_SECONDS, labels, transaction.open_ms / 1000)
 
         for lag in self._lags:
-            if self._sees(lag.topic, lag.group) and not lag.is_abandoned:
+            if self._sees(lag.topic, lag.group) and not (lag.is_abandoned or lag.is_changelog):
                 labels = f'consumergroup="{escape_label(lag.group)}",topic="{lag.topic}"'
                 self._add(kafka_names.GROUP_LAG_UNKNOWN, labels, lag.unknown_partitions)
                 if lag.seconds is not None:

@@ -13,10 +13,11 @@ from walrusmq.broker.metadata.holders import is_lost
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
+from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.applications import Lag, behind
-from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
+from walrusmq.protocol.messages.internal.describe_activity import GroupActivity, GroupOffsets
 from walrusmq.runtime.timing.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.groups")
@@ -32,7 +33,7 @@ MAX_TIMED_PARTITIONS = 32
 """Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
 MAX_TIMED_RECORDS = 10_000
 """The limit on reads for all groups together."""
-UNLOGGED_FIELDS = ("trend", "waiting", "uncommitted", "is_abandoned")
+UNLOGGED_FIELDS = ("trend", "waiting", "uncommitted", "is_abandoned", "is_changelog", "standalone_commit_age_s")
 
 
 class OffsetSample(NamedTuple):
@@ -122,15 +123,29 @@ class LagWatch:
         room = MAX_TIMED_RECORDS
 
         for group in activity.groups():
+            committed = {offsets.topic: offsets for offsets in group.committed}
             for reading in readings(group, self._node.image):
                 lag, places = yield from _count(group, reading, activity)
-                if not group.members and 0 < group.committed_ms <= self._node.clock.now_ms() - IDLE_MS:
-                    lag, places = lag._replace(is_abandoned=True, uncommitted=()), []
-                unread[lag] = places[:room]
+                lag = self._classify(lag, group, reading.topic, committed.get(lag.topic))
+                unread[lag] = [] if lag.is_abandoned else places[:room]
                 room -= len(unread[lag])
             yield
 
         return unread
+
+    def _classify(self, lag: Lag, group: GroupActivity, topic: TopicImage, committed: GroupOffsets | None) -> Lag:
+        """Add what the group's commits say about its use of the topic."""
+        if committed is None:
+            return lag._replace(is_changelog=bool(group.committed) and is_compacted(topic, self._node.settings))
+
+        active_ms = committed.active_ms or group.active_ms
+        if group.members or active_ms <= 0:
+            return lag
+
+        idle_ms = max(0, self._node.clock.now_ms() - active_ms)
+        if idle_ms >= IDLE_MS:
+            return lag._replace(is_abandoned=True, uncommitted=())
+        return lag._replace(standalone_commit_age_s=idle_ms / 1000) if committed.is_standalone else lag
 
     def _log_change(self, lag: Lag) -> None:
         if lag.seconds is None:

@@ -1,8 +1,9 @@
 """Reports this node's partitions, groups and health to whichever node serves the overview page or its metrics."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from heapq import heappush, heappushpop, nlargest
 from itertools import islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, cast
 
 import walrusmq
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.coordination.shards import Shards
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.group import Group
+    from walrusmq.broker.groups.offsets import CommittedOffset
     from walrusmq.broker.groups.share.share_group import ShareGroup
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.repair.assembly import RepairServices
@@ -246,13 +248,13 @@ class OwnActivity:
         room = MAX_GROUP_OFFSETS
         most_active, running = await self._slicer.run(_most_active(groups, coordinator))
 
-        async for group, committed_ms in self._slicer.each(most_active):
+        async for group, active_ms in self._slicer.each(most_active):
             try:
                 activity = _group_activity(group, coordinator)
             except KafkaError:
                 continue  # another node now coordinates it, and reports it
 
-            activity.committed_ms = committed_ms
+            activity.active_ms = active_ms
             if group.group_type == "share":
                 activity.shares = await self._slicer.run(self._share_offsets(cast("ShareGroup", group)))
 
@@ -320,7 +322,7 @@ def _add_partitions(columns: LedPartitions, partitions: Iterable[Partition]) -> 
 
 
 def _most_active(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tuple[list[tuple[Group, int]], int]]:
-    """Choose `MAX_GROUPS`: first those with members, then those that committed last. Each comes with that time.
+    """Choose `MAX_GROUPS`: first those with members, then those that were active last. Each comes with that time.
 
     Also returns how many of all the groups have members.
     """
@@ -328,28 +330,30 @@ def _most_active(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tu
     running = 0
     for place, group in enumerate(groups):
         shard = coordinator.shards.find(group.group_id)
-        committed_ms = 0
+        active_ms = 0
         if shard is not None:
+            active_ms = shard.last_member_ms(group.group_id) or 0
             for partitions in list(shard.offsets.of(group.group_id).values()):
                 latest_ms = max((commit.commit_ms for commit in partitions.values()), default=0)
-                committed_ms = max(committed_ms, latest_ms)
+                active_ms = max(active_ms, latest_ms)
                 yield
 
         if group.has_members:
             running += 1
 
-        rank = (group.has_members, committed_ms, -place)
+        rank = (group.has_members, active_ms, -place)
         if len(chosen) < MAX_GROUPS:
             heappush(chosen, rank)
         else:
             heappushpop(chosen, rank)
         yield
 
-    return [(groups[-place], committed_ms) for _, committed_ms, place in sorted(chosen, reverse=True)], running
+    return [(groups[-place], active_ms) for _, active_ms, place in sorted(chosen, reverse=True)], running
 
 
 def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivity:
     committed = coordinator.committed.of(group.group_id)
+    left_ms = coordinator.shard(group.group_id).last_member_ms(group.group_id) or 0
     subscribed = None if group.group_type == "share" else group.subscribed_topics()
 
     return GroupActivity(
@@ -361,8 +365,16 @@ def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivit
         members=[
             GroupMember(client_id=member.client_id, client_host=member.client_host) for member in group.members.values()
         ],
-        committed=[
-            GroupOffsets(topic=topic, indexes=list(offsets), offsets=[commit.offset for commit in offsets.values()])
-            for topic, offsets in committed.items()
-        ],
+        committed=[_group_offsets(topic, offsets, left_ms) for topic, offsets in committed.items()],
+    )
+
+
+def _group_offsets(topic: str, offsets: Mapping[int, CommittedOffset], left_ms: int) -> GroupOffsets:
+    latest = max(offsets.values(), key=attrgetter("commit_ms"))
+    return GroupOffsets(
+        topic=topic,
+        indexes=list(offsets),
+        offsets=[commit.offset for commit in offsets.values()],
+        active_ms=max(latest.commit_ms, left_ms),
+        is_standalone=latest.is_standalone and latest.commit_ms >= left_ms,
     )

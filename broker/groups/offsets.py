@@ -25,7 +25,8 @@ NO_EPOCH = -1
 NO_EXPIRY_MS = -1
 #: The memory per offset, excluding metadata: 180 to 430 bytes, depending on the partitions per topic.
 OFFSET_BYTES = 300
-#: A group without members or commits for this long raises no alert, and gives way if memory is short.
+#: A group without members or commits for this long gives way if memory is short. Its lag in a topic raises no alert
+#: once it has been without members, and without commits in that topic, for as long.
 IDLE_MS = 7 * 86_400_000
 
 #: The value versions that Kafka writes. The version with an expiry time has no fields for epoch and topic id.
@@ -55,6 +56,8 @@ class CommittedOffset(NamedTuple):
     """When this offset was first committed, if it has been committed again since. Kept in memory only."""
     first_partition_count: int = 0
     """How many partitions the topic had at the group's first commit in it. Any others are newer than the group."""
+    is_standalone: bool = False
+    """Whether it came from outside the group, and wasn't declared a reset. Flink commits like that."""
 
     @property
     def moved_ms(self) -> int:
@@ -197,6 +200,7 @@ def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset
             topic_id=committed.topic_id,
             unchecked_client=committed.unchecked_client,
             first_partition_count=committed.first_partition_count,
+            is_standalone=committed.is_standalone,
         ),
     )
 
@@ -223,6 +227,7 @@ def committed_of(value: OffsetCommitValue) -> CommittedOffset:
         topic_id=value.topic_id,
         unchecked_client=value.unchecked_client,
         first_partition_count=value.first_partition_count,
+        is_standalone=value.is_standalone,
     )
 
 

@@ -120,7 +120,7 @@ class GroupShard:
             if value is None:
                 self._remove_offset(key.group, (key.topic, key.partition))
             else:
-                committed = self._with_first_count(key.group, key.topic, committed_of(value))
+                committed = self._with_first_count(key.group, (key.topic, key.partition), committed_of(value))
                 self._set_offset(key.group, (key.topic, key.partition), committed, producer_id)
                 self.may_be_stale = True
         elif isinstance(key, GroupMetadataKey):
@@ -343,7 +343,7 @@ class GroupShard:
             self.effects.append(Reply(to, error))
             return
 
-        committed = {key: self._with_first_count(group_id, key[0], value) for key, value in committed.items()}
+        committed = {key: self._with_first_count(group_id, key, value) for key, value in committed.items()}
         owner = _owner_of(committed)
         producer_id = NO_PRODUCER_ID if origin is None or origin.ticket is None else origin.ticket.producer_id
         _adjust(self._commits_in_flight, group_id, 1)
@@ -372,12 +372,14 @@ class GroupShard:
         records = [offset_record(group_id, key, value) for key, value in committed.items()]
         self.effects.append(Write(records, written, partial(self._answer, to), origin))
 
-    def _with_first_count(self, group_id: str, topic: str, committed: CommittedOffset) -> CommittedOffset:
+    def _with_first_count(self, group_id: str, key: TopicPartition, committed: CommittedOffset) -> CommittedOffset:
         """Each offset repeats the count of the group's first one in the topic, which compaction will remove."""
+        topic, index = key
         if committed.first_partition_count or self._is_stale(topic, committed):
             return committed
 
-        earlier = next(iter(self.offsets.of(group_id).get(topic, {}).values()), None)
+        held = self.offsets.of(group_id).get(topic, {})
+        earlier = held.get(index) or next(iter(held.values()), None)
         if earlier is None or self._is_stale(topic, earlier):
             return committed._replace(first_partition_count=len(self.image.topics_by_name[topic].partitions))
         return committed._replace(first_partition_count=earlier.first_partition_count)
@@ -467,7 +469,7 @@ class GroupShard:
         in_use = None if group is None else group.topics_in_use()
         if group is None or in_use is None:
             return
-        empty_since_ms = group.empty_since_ms if not group.has_members and group.protocol_type is not None else None
+        empty_since_ms = self.last_member_ms(group_id)
         for topic, partitions in list(self.offsets.of(group_id).items()):
             if topic not in in_use:
                 over = find_expired_partitions(
@@ -477,6 +479,11 @@ class GroupShard:
                     index for index in over if not self._is_needed_cursor(group_id, topic, index, partitions[index])
                 ]
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
+
+    def last_member_ms(self, group_id: str) -> int | None:
+        """When a group lost its last member. None if it has members, has never had one, or the time is unknown."""
+        group = self.groups.get(group_id)
+        return None if group is None or group.has_members or group.protocol_type is None else group.empty_since_ms
 
     def idle_since_ms(self, group_id: str) -> int | None:
         """When a group last had a member or a commit. None if it has members, or none of its offsets can expire."""
@@ -490,8 +497,7 @@ class GroupShard:
             for index, committed in partitions.items()
             if not self._is_needed_cursor(group_id, topic, index, committed)
         ]
-        empty_since_ms = group.empty_since_ms if group.protocol_type is not None else None
-        return max(*commit_times_ms, empty_since_ms or 0) if commit_times_ms else None
+        return max(*commit_times_ms, self.last_member_ms(group_id) or 0) if commit_times_ms else None
 
     def _is_needed_cursor(self, group_id: str, topic: str, index: int, committed: CommittedOffset) -> bool:
         """Whether an offset is the cursor of one of our commands, which would repeat records without it."""

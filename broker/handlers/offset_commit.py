@@ -363,6 +363,7 @@ def _build_committed_offset(
 ) -> CommittedOffset:
     now_ms = node.clock.now_ms()
     kept_ms = request.retention_time_ms if isinstance(request, OffsetCommitRequest) else NO_RETENTION
+    is_reset = isinstance(request, OffsetCommitRequest) and (request.is_reset or request.is_live)
     return CommittedOffset(
         offset=partition.committed_offset,
         leader_epoch=partition.committed_leader_epoch,
@@ -372,4 +373,5 @@ def _build_committed_offset(
         topic_id=topic.id,
         owner=owner,
         unchecked_client=unchecked,
+        is_standalone=not is_reset and not names_member(request),
     )

@@ -189,11 +189,12 @@ async def _topic_response(
         error_code = refusal.code
 
     by_partition = offsets.get(name, {})
-    any_offset = next(iter(by_partition.values()), NOT_COMMITTED)
+    # An offset that was stored without a count has got today's, which may be higher than the others'.
+    first_counts = (committed.first_partition_count for committed in by_partition.values())
     return OffsetFetchResponseTopics(
         name=name,
         topic_id=requested.topic_id,
-        first_partition_count=any_offset.first_partition_count if group.include_first_counts else 0,
+        first_partition_count=min(first_counts, default=0) if group.include_first_counts else 0,
         partitions=[
             _partition(index, by_partition.get(index, NOT_COMMITTED), error_code)
             async for index in context.slicer.each(requested.partition_indexes)

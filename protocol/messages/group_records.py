@@ -4,7 +4,7 @@ Each has an int16 prefix: the record type for a key, and the version for a value
 """
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
-from walrusmq.protocol.primitives import Array, Bytes, Int32, Int64, String, Uuid
+from walrusmq.protocol.primitives import Array, Bool, Bytes, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -31,6 +31,8 @@ class OffsetCommitValue:
     """The id of the client, if it committed in a transaction without naming a member. Kafka lacks this field."""
     first_partition_count: int = field(Int32, "4+", tag=FIRST_OWN_TAG + 1, ignorable=True)
     """How many partitions the topic had at the group's first commit in it, or 0. Kafka lacks this field."""
+    is_standalone: bool = field(Bool, "4+", tag=FIRST_OWN_TAG + 2, ignorable=True)
+    """Whether it came from outside the group, and wasn't declared a reset. Kafka lacks this field."""
 
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")

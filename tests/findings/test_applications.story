@@ -41,6 +41,11 @@
 >>> judge(late(), load=NodeLoad(wait_ms=1000))
 | warning: node 1 is overloaded: requests wait 1 s before it reads them, and it uses 0% of a CPU core [give the busiest clients a quota, or add nodes. A node can use a whole core, so check its CPU limit, its disk and its links too. `walrusmq clients` shows each connection's rates]
 | warning: group g is 10 minutes behind in t [deal with the overloaded node first: records may already be old when they are stored]
+# Without members, a job is slow only if it was already behind at its last commit.
+>>> judge(late("a", 0, 3600, standalone_commit_age_s=COMMIT_PAUSE_S + 1), late("b", 0, standalone_commit_age_s=571), late("c", 0, standalone_commit_age_s=570))
+| warning: group c is 10 minutes behind in t. It has no members, but committed 9 minutes ago [its consumers may assign partitions to themselves, as Flink does. `walrusmq groups describe c` shows whether its offsets move. If they do, it may be too slow]
+| remark: group a is 60 minutes behind in t. None of its consumers is running [start them. If the group is no longer needed, run `walrusmq groups delete a`]
+| remark: group b is 10 minutes behind in t. It has no members, but committed 9 minutes ago [its consumers may assign partitions to themselves, as Flink does. `walrusmq groups describe b` shows whether its offsets move. If they do, it may be too slow]
 
 ## Groups that flap, are stuck or have dropped a topic
 >>> flapping = [FlappingGroup(group_id=name, rounds=1200, during_ms=90_000, cause="a left") for name in "gh"]

@@ -156,7 +156,8 @@ async def test_each_trouble_of_an_application_has_its_own_cause_and_command(tmp_
         for _ in range(3):
             await wire.ask(produce("t", encode_batch([Record(0, node.clock.now_ms(), None, b"", ())])), 9)
 
-        for group in ("stopped", "stuck", "moved on", "slow"):
+        assert await commit(wire, "stopped", 1, is_reset=True) == 0
+        for group in ("stuck", "moved on", "slow"):
             assert await commit(wire, group, 1) == 0
         for group, topic in {"stuck": "t", "silent": "t", "moved on": "new", "slow": "t"}.items():
             member = await stable_member(wire, group, session_timeout_ms=600_000, metadata=subscription(topic))

@@ -24,6 +24,8 @@ LONG_OPEN_MS = BEHIND_S * 1000
 """A transaction that is open for this long makes its readers count as behind."""
 ROUTINE_PAUSE_S = 26 * 3600
 """A nightly job has no members for a day, and may start late."""
+COMMIT_PAUSE_S = 15 * 60
+"""A job without members that has committed this recently may be running. Flink commits only at its checkpoints."""
 LIST_GROUPS = "`walrusmq groups list` shows how far each is behind"
 CURSOR_COMMANDS = {GET_CURSOR: "get", REDRIVE_CURSOR: "redrive"}
 """The groups that hold a command's position. Deleting one makes the command repeat its records in all topics."""
@@ -44,7 +46,11 @@ class Lag(NamedTuple):
     is_dropped: bool = False
     """Whether the group has members, and none of them subscribes to the topic."""
     is_abandoned: bool = False
-    """Whether the group has had no member and no commit for a week. Its offsets stay, but its lag alarms nobody."""
+    """Whether the group has had no member, and no commit in this topic, for a week. Its lag then alarms nobody."""
+    is_changelog: bool = False
+    """Whether the topic is compacted, and the group commits only in others. Quix Streams and Faust keep state so."""
+    standalone_commit_age_s: float | None = None
+    """If the group has no members, and a consumer outside it has made the last commit: how long ago that was."""
     unknown_partitions: int = 0
     """How many partitions have records, but no committed offset, or have no leader."""
     uncommitted: tuple[int, ...] = ()
@@ -52,6 +58,18 @@ class Lag(NamedTuple):
     trend: Trend | None = None
     waiting: tuple[int, ...] = ()
     """The partitions that rest while their consumer works on others."""
+
+    @property
+    def is_standalone(self) -> bool:
+        """Whether a consumer has lately committed without joining the group."""
+        return self.standalone_commit_age_s is not None and self.standalone_commit_age_s <= COMMIT_PAUSE_S
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether its consumers are behind although they run. A pause between standalone commits doesn't count."""
+        seconds_at_commit = (self.seconds or 0) - (self.standalone_commit_age_s or 0)
+        is_job = self.is_standalone and self.group not in CURSOR_COMMANDS
+        return (bool(self.members) or is_job) and seconds_at_commit >= BEHIND_S
 
 
 class OpenTransaction(NamedTuple):
@@ -146,9 +164,9 @@ def _skip_advice(group: str) -> str:
 
 
 def groups_behind(lags: Sequence[Lag], reports: Sequence[ClientReport], *, has_overload: bool) -> list[Finding]:
-    """Report the groups that are furthest behind, beginning with those that have members."""
+    """Report the groups that are furthest behind, beginning with those that run."""
     late = [lag for lag in lags if (lag.seconds or 0) >= BEHIND_S]
-    late.sort(key=lambda lag: (not lag.members, -(lag.seconds or 0)))
+    late.sort(key=lambda lag: (not lag.is_slow, -(lag.seconds or 0)))
 
     spread = {(found.group_id, found.topic): found for report in reports for found in report.fully_spread}
     findings = [
@@ -161,7 +179,7 @@ def groups_behind(lags: Sequence[Lag], reports: Sequence[ClientReport], *, has_o
 
 
 def _as_remark_if_routine(finding: Finding, lags: Sequence[Lag]) -> Finding:
-    if any(lag.members or lag.is_blocked or (lag.seconds or 0) > ROUTINE_PAUSE_S for lag in lags):
+    if any(lag.is_slow or lag.is_blocked or (lag.seconds or 0) > ROUTINE_PAUSE_S for lag in lags):
         return finding
     return Remark(finding.verdict, finding.what, finding.advice)
 
@@ -175,6 +193,13 @@ def behind(lag: Lag, spread: FullySpreadTopic | None = None, *, has_overload: bo
 
     if verb := CURSOR_COMMANDS.get(lag.group):
         return warning(what, f"this group is the position of {command(verb, lag.topic)}, which takes the next records")
+
+    if lag.is_standalone:
+        return warning(
+            f"{what}. It has no members, but committed {roughly(lag.standalone_commit_age_s or 0)} ago",
+            "its consumers may assign partitions to themselves, as Flink does. "
+            f"{command('groups describe', lag.group)} shows whether its offsets move. If they do, it may be too slow",
+        )
 
     if not lag.members:
         advice = f"start them. If the group is no longer needed, run {command('groups delete', lag.group)}"
@@ -221,7 +246,8 @@ def _partitions_advice(spread: FullySpreadTopic) -> str:
 def groups_without_commits(reports: Sequence[ClientReport], lags: Sequence[Lag]) -> list[Finding]:
     """Report the groups that have run for a minute without any commit in a topic that has records."""
     uncommitted = {(found.group_id, found.topic) for report in reports for found in report.uncommitted}
-    topics = {lag.group: lag.topic for lag in lags if lag.unknown_partitions and (lag.group, lag.topic) in uncommitted}
+    unknown = [lag for lag in lags if lag.unknown_partitions and not lag.is_changelog]
+    topics = {lag.group: lag.topic for lag in unknown if (lag.group, lag.topic) in uncommitted}
 
     findings = [
         warning(

@@ -45,6 +45,10 @@ class GroupOffsets:
     topic: str = field(String, "0+")
     indexes: list[int] = field(Array(Int32), "0+")
     offsets: list[int] = field(Array(Int64), "0+")
+    active_ms: int = field(Int64, "0+", tag=0)
+    """When the group last committed in this topic, or lost its last member. 0 if the node doesn't say."""
+    is_standalone: bool = field(Bool, "0+", tag=1)
+    """Whether that was a commit from outside the group, and no reset."""
 
 
 @struct
@@ -79,8 +83,8 @@ class GroupActivity:
     committed: list[GroupOffsets] = field(Array(GroupOffsets), "0+")
     group_type: str = field(String, "0+", tag=0, default="classic")
     shares: list[ShareOffsets] = field(Array(ShareOffsets), "0+", tag=1)
-    committed_ms: int = field(Int64, "0+", tag=20)
-    """When it last committed an offset, or 0."""
+    active_ms: int = field(Int64, "0+", tag=20)
+    """When it last committed an offset or lost its last member, or 0."""
     subscribed: list[str] = field(Array(String), "0+", tag=21)
     """The topics that the members of a consumer group subscribe to. Empty if they are unknown."""
 

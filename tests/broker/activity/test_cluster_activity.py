@@ -105,7 +105,7 @@ async def test_groups_and_transactions_are_listed_once_with_the_most_important_f
         LongTransaction(transactional_id=name, open_ms=len(name), topics=topics) for name in ("a", "bb", "secret")
     ]
     groups = [
-        group(name, members, committed={}, committed_ms=ms)
+        group(name, members, committed={}, active_ms=ms)
         for name, members, ms in (("a", 0, 5), ("b", 0, 9), ("c", 1, 1))
     ]
     health = NodeHealth(is_known=True, clock_ms=clocks.wall_ms() + 60_000)

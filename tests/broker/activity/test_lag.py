@@ -11,7 +11,7 @@ import pytest
 from support.nodes.doctor import complaints
 from support.nodes.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.nodes.live_events import get, watching
-from support.wire.group_members import commit, make_coordinator, stable_member, subscription
+from support.wire.group_members import commit, loaded, make_coordinator, stable_member, subscription
 
 from walrusmq import Admin, TopicPartition
 from walrusmq.cli import main
@@ -159,3 +159,51 @@ async def test_doctor_names_the_partitions_in_which_records_wait_without_a_commi
             assert await said() == [], "its first commit may be on its way"
             await asyncio.sleep(70)
         assert await said() == ["group g has no committed offset for the records in t-1, so its lag is unknown"]
+
+
+@pytest.mark.parametrize(
+    ("policy", "has_committed", "unknown"),
+    [("compact", True, []), ("compact,delete", True, []), ("compact", False, ["state"]), ("delete", True, ["state"])],
+)
+async def test_a_changelog_needs_no_commits(virtual_time, tmp_path, policy, has_committed, unknown):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        await create_topic(wire, "state", cleanup_policy=policy)
+        await wire.ask(produce("state", encode_batch([Record(0, node.clock.now_ms(), b"key", b"1", ())])), 9)
+        if has_committed:
+            assert await commit(wire, "g", 0) == 0
+        await stable_member(wire, "g", session_timeout_ms=600_000, metadata=subscription("t", "state"))
+
+        await asyncio.sleep(70)
+        said = [finding.what for finding in await complaints(node)]
+        page = (await get(node, "/metrics/kafka"))[2]
+
+    assert said == [
+        f"group g has members, but has committed nothing in {name}, so its lag is unknown" for name in unknown
+    ]
+    assert re.findall(r'\nwalrus_consumergroup_unknown_lag_partitions\S+topic="(\w+)"} 1', page) == unknown
+
+
+async def test_a_job_that_commits_without_members_is_not_said_to_have_stopped(virtual_time, tmp_path, caplog):
+    async def said():
+        return [finding.what for finding in await complaints(node) if finding.what.startswith("group")]
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, Admin(node.bootstrap_servers) as admin:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        await wire.ask(produce("t", encode_batch([Record(0, node.clock.now_ms() - 600_000, None, b"", ())])), 9)
+        assert await commit(wire, "job", 0) == 0
+        await admin.reset_group("reset", {TopicPartition("t", 0): 0})
+
+        await asyncio.sleep(3)
+        assert sorted(await said()) == [
+            "group job is 10 minutes behind in t. It has no members, but committed 3 seconds ago",
+            "group reset is 10 minutes behind in t. None of its consumers is running",
+        ]
+        assert "group job is 10 minutes behind in t. It has no members, but committed" in caplog.text
+
+    await asyncio.sleep(60)
+    async with running_node(tmp_path) as node:
+        await loaded(node)
+        assert "group job is 11 minutes behind in t. It has no members, but committed 63 seconds ago" in await said()

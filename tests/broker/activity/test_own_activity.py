@@ -10,6 +10,7 @@ import walrusmq
 from walrusmq.broker.activity import hidden_offsets, own_activity, record_times
 from walrusmq.broker.activity.hidden_offsets import HiddenOffsets, MarkerScan
 from walrusmq.broker.activity.own_activity import OwnActivity
+from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.repair.segment_names import SegmentName
@@ -299,7 +300,7 @@ def with_groups(bench, node, *rows, kind="consumer", **facts):
         vars(groups[name]).update(
             has_members=bool(members), state=SimpleNamespace(value="Stable"), subscribed_topics=subscribed.copy
         )
-        commits = {index: SimpleNamespace(offset=ms + 1, commit_ms=ms) for index, ms in enumerate(times_ms)}
+        commits = {index: CommittedOffset(ms + 1, commit_ms=ms) for index, ms in enumerate(times_ms)}
         offsets[name] = {"t": commits} if commits else {}
 
     def committed(name):
@@ -307,8 +308,8 @@ def with_groups(bench, node, *rows, kind="consumer", **facts):
             raise NotCoordinator
         return offsets[name]
 
-    shards = shards_with(groups=groups, offsets=SimpleNamespace(of=offsets.get))
-    node.groups = Part(SimpleNamespace(shards=shards, committed=SimpleNamespace(of=committed)))
+    shards = shards_with(groups=groups, offsets=SimpleNamespace(of=offsets.get), last_member_ms=lambda _: None)
+    node.groups = Part(SimpleNamespace(shards=shards, shard=shards.find, committed=SimpleNamespace(of=committed)))
 
 
 @pytest.mark.parametrize(
@@ -347,9 +348,9 @@ async def test_the_groups_that_matter_most_get_the_room(
             state="Stable",
             generation=4,
             group_type="consumer",
-            committed_ms=1,
+            active_ms=1,
             members=[messages.GroupMember(client_id="app", client_host="/host")] * 2,
-            committed=[messages.GroupOffsets(topic="t", indexes=[0], offsets=[2])],
+            committed=[messages.GroupOffsets(topic="t", indexes=[0], offsets=[2], active_ms=1)],
             subscribed=["missing", "t"],
         )
 

@@ -2,11 +2,15 @@
 
 import re
 
+import pytest
 from support.nodes.embedded import Wire, create_topic, running_node
 from support.nodes.live_events import get
 from support.timing.clocks import MovedClock
 from support.wire.group_members import commit, committed, loaded, make_coordinator, stable_member, subscription
 from support.wire.producing import put
+
+from walrusmq import Admin, Consumer, TopicPartition
+from walrusmq.broker.activity import own_activity
 
 DAY_MS = 86_400_000
 LIMIT_BYTES = 1 << 20
@@ -78,3 +82,45 @@ async def test_the_lag_of_a_group_that_was_idle_for_a_week_raises_no_alert(tmp_p
             found = await metrics()
         assert "kafka_consumergroup_lag_sum" in found
         assert ("walrus_consumergroup_lag_seconds" in found) == is_alarming
+
+
+async def alarming(node):
+    """The groups and topics that a lag alert can fire for."""
+    page = (await get(node, "/metrics/kafka"))[2]
+    return re.findall(r'\nwalrus_consumergroup_lag_seconds{consumergroup="(\w+)",topic="(\w+)"', page)
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+async def test_the_week_begins_when_the_reader_of_a_quiet_topic_stops(tmp_path, monkeypatch, protocol):
+    monkeypatch.setattr(own_activity, "MAX_GROUPS", 1)
+    clock = MovedClock()
+    for days, group in ((0, "quiet"), (7, "job")):
+        clock.ms += days * DAY_MS
+        async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
+            await (loaded(node) if days else prepare(wire))
+            assert await commit(wire, group, 1) == 0
+
+    clock.ms += DAY_MS
+    async with running_node(tmp_path, clock=clock, group_initial_rebalance_delay_ms=0) as node:
+        async with Consumer(node.bootstrap_servers, "t", group="quiet", group_protocol=protocol):
+            pass
+        assert await alarming(node) == [("quiet", "t")]
+
+    for days, expected in ((6, [("quiet", "t")]), (2, [])):
+        clock.ms += days * DAY_MS
+        async with running_node(tmp_path, clock=clock) as node:
+            await loaded(node)
+            assert await alarming(node) == expected
+
+
+async def test_a_group_is_abandoned_in_each_topic_by_itself(tmp_path):
+    clock = MovedClock()
+    async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
+        await prepare(wire)
+        await create_topic(wire, "new")
+        assert await commit(wire, "g", 1) == 0
+
+        clock.ms += 8 * DAY_MS
+        async with Admin(node.bootstrap_servers) as admin:
+            await admin.reset_group("g", {TopicPartition("new", 0): 0})
+        assert await alarming(node) == [("g", "new")]

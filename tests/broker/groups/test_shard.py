@@ -11,7 +11,7 @@ from walrusmq.broker.coordination.live_records import LiveRecords
 from walrusmq.broker.groups import pending_offsets
 from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
 from walrusmq.broker.groups.members import GroupLimits
-from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset
+from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset, offset_record
 from walrusmq.broker.groups.shard import MAX_CONNECTIONS_KEPT, GroupShard, Removal
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings import Settings
@@ -28,7 +28,7 @@ PRODUCERS = (1, 2, 3)
 
 def new_shard(limits: GroupLimits, now_ms: int = 0) -> GroupShard:
     image = ClusterImage()
-    image.topics_by_name["t"] = type("Topic", (), {"id": b""})
+    image.topics_by_name["t"] = type("Topic", (), {"id": b"", "partitions": KEYS})
     return GroupShard(0, ConsumerRules(image, Settings(), lambda *_: True), limits, lambda: None, now_ms)
 
 
@@ -142,3 +142,10 @@ def test_a_commit_on_an_older_connection_is_refused_and_few_connections_are_reme
     for producer_id in range(2, 2 * MAX_CONNECTIONS_KEPT):
         shard.check_connection(producer_id, 100)
     assert len(shard._newest_connections_ms) == MAX_CONNECTIONS_KEPT
+
+
+def test_an_offset_that_was_stored_without_a_partition_count_gets_the_present_one() -> None:
+    stored = [CommittedOffset(5), CommittedOffset(5, first_partition_count=1)]
+    log = [(offset_record("g", key, committed), NO_PRODUCER_ID) for key, committed in zip(KEYS, stored, strict=True)]
+    shard = loaded_from(log, GroupLimits(), random.Random(0))
+    assert [each.first_partition_count for each in shard.offsets.of("g")["t"].values()] == [len(KEYS), 1]

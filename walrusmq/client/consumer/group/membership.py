@@ -17,7 +17,6 @@ from walrusmq.client.consumer.group.consumer_protocol import AUTO, CLASSIC, Reco
 from walrusmq.client.consumer.positions import GROUP
 from walrusmq.client.consumer.reader import Reader
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
-from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.client_clock import client_clock
 from walrusmq.client.network.cluster import CREATION_TIMEOUT_S, NOT_THE_COORDINATOR, Cluster
