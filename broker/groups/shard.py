@@ -499,6 +499,22 @@ class GroupShard:
         ]
         return max(*commit_times_ms, self.last_member_ms(group_id) or 0) if commit_times_ms else None
 
+    def unused_since_ms(self, group_id: str) -> int | None:
+        """Like `idle_since_ms`, for deleting the whole group: None if anything in it is still needed."""
+        group = self.groups.get(group_id)
+        if group is None or isinstance(group, ShareGroup) or not group.is_empty:
+            return None
+        if group_id in self.pending or group_id in self._commits_in_flight:
+            return None
+
+        since_ms = self.last_member_ms(group_id) or 0
+        for topic, partitions in self.offsets.of(group_id).items():
+            for index, committed in partitions.items():
+                if self._is_needed_cursor(group_id, topic, index, committed):
+                    return None
+                since_ms = max(since_ms, committed.commit_ms)
+        return since_ms or None
+
     def _is_needed_cursor(self, group_id: str, topic: str, index: int, committed: CommittedOffset) -> bool:
         """Whether an offset is the cursor of one of our commands, which would repeat records without it."""
         is_cursor = committed.metadata == CURSOR_METADATA or group_id in (GET_CURSOR, REDRIVE_CURSOR)

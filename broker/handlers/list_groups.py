@@ -1,12 +1,19 @@
 """ListGroups: the groups that this node coordinates (KIP-518, KIP-848)."""
 
 from walrusmq.broker.coordination.listing import ShardListing
+from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, DESCRIBE, GROUP, in_handler
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
+from walrusmq.protocol.messages.list_groups import (
+    NOT_IDLE,
+    NOT_STATED,
+    ListedGroup,
+    ListGroupsRequest,
+    ListGroupsResponse,
+)
 
 
 @handles(ListGroupsRequest, needs=in_handler("DESCRIBE on the cluster, or else on each group that is listed"))
@@ -27,6 +34,7 @@ async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroup
                     protocol_type=group.protocol_type or "",
                     group_state=group.state.value,
                     group_type=group.group_type,
+                    idle_ms=_idle_ms(shard, group.group_id, context) if request.include_idle_times else NOT_STATED,
                 )
                 async for group in context.slicer.each(list(shard.groups.values()))
                 if allows(DESCRIBE, CLUSTER) or allows(DESCRIBE, GROUP, group.group_id)
@@ -38,3 +46,8 @@ async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroup
     if request.include_shards:
         response.shards = listing.covered
     return response
+
+
+def _idle_ms(shard: GroupShard, group_id: str, context: Context) -> int:
+    since_ms = shard.unused_since_ms(group_id)
+    return NOT_IDLE if since_ms is None else max(0, context.node.clock.now_ms() - since_ms)

@@ -29,22 +29,27 @@ $ groups reset billing -t orders --to 1 --json
 ! There is no group billing, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 | (indented) {"group": "billing", "dry_run": false, "partitions": [{"topic": "orders", "partition": 0, "before": null, "after": 1}, {"topic": "orders", "partition": 1, "before": null, "after": 1}]}
 $ groups reset biling -t orders --to 0
-! Warning: there is no group biling, so the reset creates it, although billing exists.
-! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
-$ groups reset billing --by 1
+! There is no group biling, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          -       0
+| orders  1          -       0
+$ groups reset billing --by 1 -n
 ! A move by 1 is out of range in orders-1: the nearest offset is used.
-! Warning: this skips up to 1 unread record, in orders-0: name the one partition that you mean with --topic and --partition. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
-! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+! This skips up to 1 unread record, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          1       2
+| orders  1          1       1
+! Nothing was changed.
+$ groups reset billing --to 5 -n
+! Offset 5 is out of range in orders-1: the nearest offset is used.
+! This skips up to 4 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          1       5
+| orders  1          1       1
+! Nothing was changed.
 $ groups reset billing --to 5
 ! Offset 5 is out of range in orders-1: the nearest offset is used.
-! Warning: this skips up to 4 unread records, in orders-0: name the one partition that you mean with --topic and --partition. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
-! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
-$ groups reset billing --to 5 --yes
-! Offset 5 is out of range in orders-1: the nearest offset is used.
-! Warning: this skips up to 4 unread records, in orders-0: name the one partition that you mean with --topic and --partition. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+! This skips up to 4 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          1       5
 | orders  1          1       1
@@ -86,10 +91,11 @@ $ groups reset billing -t audit --to 3
 ! This skips up to 2 unread records, in audit-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 ! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
 = exit 1
-$ groups reset billing -t orders:0 --to 30s
-! Warning: the group is behind that time, so this skips up to 3 unread records, in orders-0. --only-back moves no offset forward.
-! walrusmq groups reset: refused because of the warning above. To go ahead anyway, add --yes
-= exit 1
+$ groups reset billing -t orders:0 --to 30s -n
+! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          2       5
+! Nothing was changed.
 $ groups reset billing -t audit --to 12:00 --share
 ! walrusmq groups reset: billing is a consumer group: choose another name, or delete it
 = exit 1
@@ -125,7 +131,7 @@ $ groups reset billing -t orders:0 --to 1769860740000 -n
 ! Nothing was changed.
 $ groups reset billing -t orders:0 --to 1769860740001000000 -n
 ! No partition has offset 1769860740001000000, so it is taken as a timestamp: 2026-01-31 11:59:00 UTC.
-! Warning: the group is behind that time, so this skips up to 3 unread records, in orders-0. --only-back moves no offset forward.
+! This skips up to 3 unread records, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
 | TOPIC   PARTITION  BEFORE  AFTER
 | orders  0          2       5
 ! Nothing was changed.
@@ -157,6 +163,28 @@ $ groups reset billing -t audit --to 0
 $ groups reset billing -t audit --to 0
 ! walrusmq groups reset: committing for group billing in audit-0: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this)
 = exit 1
+
+## A reset to a place that exists needs no yes, and says what it skips
+>>> commit("billing", orders=[0, 0]); sleep(1)
+$ groups reset billing --by 1
+! This skips up to 2 unread records, in orders-0, orders-1. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          0       1
+| orders  1          0       1
+$ groups reset billing --to 1h
+! This skips up to 1 unread record, in orders-0. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          1       2
+| orders  1          1       0
+$ groups reset billing --to now
+! This skips up to 4 unread records, in orders-0, orders-1. `walrusmq groups skip billing -b 127.0.0.1:19091` skips one bad record, and keeps it.
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          2       5
+| orders  1          0       1
+$ groups reset billing --to 2026-01-31T13:00
+| TOPIC   PARTITION  BEFORE  AFTER
+| orders  0          5       5
+| orders  1          1       1
 
 ## A group moves by some records, within its partitions
 >>> commit("billing", orders=[3])
@@ -328,10 +356,5 @@ $ groups reset empty -t audit --to 0 --live
 = exit 1
 $ groups reset empty -t audit --to 0 --live --yes
 ! Warning: there is no group empty, so the reset creates it, although --live is for one that runs.
-| TOPIC  PARTITION  BEFORE  AFTER
-| audit  0          -       0
->>> lose("ListGroups", "version")
-$ groups reset unlisted -t audit --to 0
-! There is no group unlisted, so the reset creates it. `walrusmq groups list -b 127.0.0.1:19091` shows the others.
 | TOPIC  PARTITION  BEFORE  AFTER
 | audit  0          -       0

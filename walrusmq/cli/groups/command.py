@@ -1,11 +1,12 @@
 """``walrusmq groups``: consumer groups and share groups, their lag, and their offsets."""
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from walrusmq.cli.connecting.bootstrap import bootstrap_option, destructive_bootstrap_option
+from walrusmq.cli.groups.delete import delete
 from walrusmq.cli.groups.history import (
     behind_text,
     lag_seconds,
@@ -25,18 +26,14 @@ from walrusmq.cli.groups.outlook import find_outlook, outlook_as_json, show_idle
 from walrusmq.cli.groups.reset import offsets_of, reset
 from walrusmq.cli.groups.share_groups import SHARE, describe_share_group
 from walrusmq.cli.groups.skip import skip
+from walrusmq.cli.groups.watch import require_group
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import Failed, Group, confirm, json_option, show_result, tell
-from walrusmq.cli.parsing.doubts import yes_option
-from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.cli.parsing.commands import Failed, Group, json_option, show_result, tell
+from walrusmq.client.errors import ClientError
 from walrusmq.client.network.servers import Servers
 from walrusmq.findings import wording
 from walrusmq.findings.trends import Outlook
-from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
-
-if TYPE_CHECKING:
-    from walrusmq.client.admin.admin import Admin, GroupDescription
 
 
 @click.group("groups", cls=Group)
@@ -124,7 +121,7 @@ async def describe(name: str, as_json: bool, bootstrap: Servers) -> None:
     from walrusmq.client.admin.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        state, group = await _group(admin, name)
+        state, group = await require_group(admin, name)
         if group is not None and group.protocol == SHARE:
             await describe_share_group(admin, group, as_json)
             return
@@ -207,26 +204,7 @@ def _cell(column: str, value: object) -> str:
 
 groups.add_command(reset)
 groups.add_command(skip)
-
-
-@groups.command("delete")
-@click.argument("names", metavar="GROUP...", nargs=-1, required=True)
-@yes_option("Don't ask for confirmation.")
-@json_option
-@destructive_bootstrap_option
-async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: Servers) -> None:
-    """Delete groups with their committed offsets."""
-    from walrusmq.client.admin.admin import Admin
-
-    names = tuple(dict.fromkeys(names))
-    async with Admin(bootstrap) as admin:
-        for name in names:
-            await _group(admin, name)
-        if not yes:
-            confirm(f"Delete {', '.join(names)}?")
-        for name in names:
-            await admin.delete_group(name)
-            show_result(as_json, {"group": name, "deleted": True}, f"deleted {name}")
+groups.add_command(delete)
 
 
 @groups.command("delete-offsets")
@@ -245,7 +223,7 @@ async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, boot
 
     topics = tuple(dict.fromkeys(topics))
     async with Admin(bootstrap) as admin:
-        _, group = await _group(admin, name)
+        _, group = await require_group(admin, name)
         is_shared = group is not None and group.protocol == SHARE
         offsets = await offsets_of(admin, name, is_shared=is_shared)
         if missing := [topic for topic in topics if topic not in topics_of(offsets)]:
@@ -260,24 +238,3 @@ async def delete_offsets(name: str, topics: tuple[str, ...], as_json: bool, boot
             places = ", ".join(f"{where} at {offset}" for where, offset in deleted.items())
             result = {"group": name, "topic": topic, "deleted": True, "partitions": partitions}
             show_result(as_json, result, f"deleted the offsets of {name}: {places}")
-
-
-async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]:
-    """A group's state and description.
-
-    The description is None for a group that is listed but can't be described, such as Kafka's streams groups.
-    """
-    try:
-        group = await admin.describe_group(name)
-    except BrokerError as error:
-        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
-
-        from walrusmq.client.admin import listings
-
-        # Its coordinator has just answered, so an outage of others doesn't matter.
-        states = listings.group_states((await listings.list_available(admin, listings.GROUPS)).entries)
-        if name not in states:
-            raise
-        return states[name], None
-    return group.state, group

@@ -12,7 +12,7 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.groups.lags import (
     topics_of,
 )
-from walrusmq.cli.groups.reset_slips import After, Before, Plan, warn_of_new_group, warn_of_skips
+from walrusmq.cli.groups.reset_slips import After, Before, Plan, tell_of_new_group, tell_of_skips, warn_of_missing_place
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.groups.watch import (
     find_group,
@@ -108,7 +108,7 @@ async def reset(
 
     Stop the group's members first, or use --live. To get past one bad record, use `walrusmq groups skip`.
 
-    A reset that skips unread records needs a confirmation, unless it goes to latest, or moves one partition by offsets.
+    A reset says how many unread records it skips. --dry-run shows that first, and --only-back prevents it.
     """
     from walrusmq.client.admin.admin import Admin
 
@@ -140,11 +140,12 @@ async def reset(
         doubts = Doubts(yes=yes)
         plan = Plan(name, before, after, firsts=await _places(admin, chosen, "earliest"), is_shared=is_shared)
         if group is None and not before and after:
-            await warn_of_new_group(admin, name, doubts, is_live=is_live)
+            tell_of_new_group(name, doubts, is_live=is_live)
         elif before and (new := set(topics_of(after)) - set(topics_of(before))):
             tell(f"Group {name} has no offsets in {listed(new)}, only in {listed(topics_of(before))}.", err=True)
 
-        warn_of_skips(plan, to, doubts)
+        warn_of_missing_place(plan, to, doubts)
+        tell_of_skips(plan)
         if is_live and members:
             assigned = {where for member in members for where in member.partitions}
             await warn_of_missing_offsets(admin, assigned - {*before, *after}, doubts)

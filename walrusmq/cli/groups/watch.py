@@ -67,6 +67,27 @@ async def find_group(admin: Admin, name: str) -> GroupDescription | None:
         return None
 
 
+async def require_group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]:
+    """A group's state and description. Raises BrokerError if there is no such group.
+
+    The description is None for a group that is listed but can't be described, such as Kafka's streams groups.
+    """
+    try:
+        group = await admin.describe_group(name)
+    except BrokerError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+
+        from walrusmq.client.admin import listings
+
+        # Its coordinator has just answered, so an outage of others doesn't matter.
+        states = listings.group_states((await listings.list_available(admin, listings.GROUPS)).entries)
+        if name not in states:
+            raise
+        return states[name], None
+    return group.state, group
+
+
 async def progress_of(admin: Admin, name: str) -> Progress:
     """A group's members and offsets."""
     group = await find_group(admin, name)

@@ -5,6 +5,8 @@ between two nodes or has no leader, and nobody reports an error for it.
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from walrusmq.client.errors import BrokerError, check
@@ -26,12 +28,13 @@ class Kind(NamedTuple):
 
     plural: str
     topic: str
-    request: type
+    request: Callable[..., Any]
     entries: str
     key: str
 
 
 GROUPS = Kind("groups", "__consumer_offsets", ListGroupsRequest, "groups", "group_id")
+GROUPS_WITH_IDLE_TIMES = GROUPS._replace(request=partial(ListGroupsRequest, include_idle_times=True))
 TRANSACTIONS = Kind(
     "transactions", "__transaction_state", ListTransactionsRequest, "transaction_states", "transactional_id"
 )
