@@ -486,3 +486,33 @@ async def test_a_partition_that_is_held_up_is_named_early_once_and_then_seldom(g
     starts = [f"t-0 has been held up at offset 4 for {at_s} s: {cause}" for at_s in (60, 360)]
     lines = [line for line in caplog.messages if "held up" in line]
     assert [line[: len(start)] for line, start in zip(lines, starts, strict=True)] == starts
+
+
+@pytest.fixture
+def new_group(group):
+    """The group has no offsets yet, and its broker names no partition counts, like Kafka."""
+    ends = [{"partition_index": at, "offset": group.end} for at in group.target]
+    group.answers["OffsetFetch"] = lambda _: response("OffsetFetch", groups=[{"topics": []}])
+    group.answers["ListOffsets"] = lambda _: response("ListOffsets", topics=[{"name": "t", "partitions": ends}])
+    return group
+
+
+@pytest.mark.parametrize(
+    ("code", "commits", "is_warned"),
+    [(0, 1, False), (Code.STALE_MEMBER_EPOCH, 2, False), (Code.UNKNOWN_MEMBER_ID, 1, True)],
+)
+@in_client_time
+async def test_a_start_commits_the_beginning_or_says_that_it_could_not(new_group, caplog, code, commits, is_warned):
+    new_group.codes["OffsetCommit"] = [code]
+    async with new_group.consumer(auto_offset_reset="latest", enable_auto_commit=False):
+        sent = [each.request.topics[0].partitions for each in new_group.requests("OffsetCommit")]
+
+    assert [[part.committed_offset for part in parts] for parts in sent] == [[4, 4]] * commits
+    assert ("a restart before its next commit may skip records" in caplog.text) == is_warned
+
+
+@in_client_time
+async def test_a_start_fails_if_the_group_may_never_store_its_beginning(new_group):
+    new_group.codes["OffsetCommit"] = [Code.GROUP_AUTHORIZATION_FAILED]
+    with pytest.raises(BrokerError, match="committing for group g in t-0: GROUP_AUTHORIZATION_FAILED"):
+        await new_group.consumer(auto_offset_reset="latest", enable_auto_commit=False).start()
