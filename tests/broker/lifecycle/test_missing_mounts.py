@@ -1,5 +1,7 @@
 """A node makes neither its data folder nor its store on the disk below a mount that is missing."""
 
+import errno
+import os
 import shutil
 import sys
 
@@ -59,4 +61,21 @@ async def test_no_store_is_claimed_until_its_disk_is_mounted(tmp_path, disk):
         assert not any(disk.point.iterdir())
 
         disk.mount()
+        await until(lambda: node.image.store.folder)
+
+
+@pytest.mark.parametrize("is_listed_as_mounted", [True, False])
+async def test_a_node_starts_below_a_mount_that_it_may_enter_but_not_list(disk, monkeypatch, is_listed_as_mounted):
+    def listdir(path):
+        if str(path) == str(disk.point):  # a mode wouldn't stop root
+            raise PermissionError(errno.EACCES, "Permission denied", path)
+        return real_listdir(path)
+
+    real_listdir = os.listdir
+    monkeypatch.setattr(os, "listdir", listdir)
+    (disk.point / "data").mkdir()
+    if is_listed_as_mounted:
+        disk.mount()
+
+    async with running_node(disk.point / "data", **in_folder(disk.point / "store")) as node:
         await until(lambda: node.image.store.folder)

@@ -85,8 +85,7 @@ class Linux(Posix):
         spellings = Path(os.path.abspath(path)), Path(os.path.realpath(path))
         for point in _mount_points(FSTAB_FILE):
             is_above = any(spelling.is_relative_to(point) for spelling in spellings)
-            is_empty = is_above and not (os.path.isdir(point) and os.listdir(point))
-            if is_empty and os.path.realpath(point) not in _mount_points(MOUNTS_FILE):
+            if is_above and os.path.realpath(point) not in _mount_points(MOUNTS_FILE) and _is_known_empty(point):
                 return point
         return None
 
@@ -169,6 +168,14 @@ class Linux(Posix):
         import ctypes
 
         ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process
+
+
+def _is_known_empty(folder: str) -> bool:
+    """A missing folder is empty. One that may only be entered, as with mode 0711, may have anything in it."""
+    try:
+        return not (os.path.isdir(folder) and os.listdir(folder))
+    except PermissionError:
+        return False
 
 
 def _mount_points(table: str) -> set[str]:
