@@ -24,14 +24,16 @@ from walrusmq.broker.placement.holders import wanted_holders
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.segment_names import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
+from walrusmq.protocol.records.batch import NO_TIMESTAMP
 from walrusmq.protocol.records.scan import CorruptLog
 from walrusmq.runtime.disk.files import Files
 from walrusmq.runtime.timing.clocks import is_ahead, is_dated
 from walrusmq.runtime.work.background import Background, Pace
+from walrusmq.segments.chain import newest_ms
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import crossing_aborts
 from walrusmq.segments.log.partition_folder import PartitionFolder
-from walrusmq.segments.log_config import FOREVER, Compaction
+from walrusmq.segments.log_config import FOREVER, Compaction, LogConfig
 from walrusmq.segments.sealed.compacted_files import CompactedFiles, RenumberedEpoch, first_timestamp
 from walrusmq.segments.sealed.compaction import (
     DEFAULT_MAX_KEYS,
@@ -165,7 +167,7 @@ class CompactionRounds:
         clean = bisect_right(sealed, cleaned.offset, key=_end_of)
         dirty = sealed[clean:]
         if rules.min_lag_ms:
-            dating = partial(_date_segments, self._store.files, folder, dirty, now_ms)
+            dating = partial(_date_segments, self._store.files, folder, dirty, now_ms, partition.config)
             sealed[clean:] = await self._read(partition, dirty, dating)
         plan = await self._parts.slicer.run(plan_cleaning(sealed, cleaned.offset, now_ms, rules.min_lag_ms))
         plan = plan._replace(dirty=dirty[: len(plan.dirty)])  # `_read` compares them with the metadata
@@ -506,18 +508,18 @@ def _is_any_overdue(
 
 
 def _date_segments(
-    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], now_ms: int
+    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], now_ms: int, config: LogConfig
 ) -> list[SealedSegment]:
-    """Return the segments, each with a time that tells its age. Raises OSError.
+    """Return the segments, each with the time from which retention counts its age. Raises OSError.
 
-    Without timestamps, or with one from the future, the file's time counts. If that lies ahead, the next one's does.
+    If the metadata has no such time, the file's counts. If that lies ahead, the next segment's does.
     """
     dated = []
     later_ms = now_ms
     for segment in reversed(sealed):
-        time_ms = segment.max_timestamp
-        if segment.size_bytes and not is_dated(time_ms, now_ms):
-            time_ms = files.modified_ms(folder.log_of(segment))
+        written_ms = NO_TIMESTAMP if config.ages_by_timestamp else segment.written_ms
+        if (time_ms := newest_ms(segment.max_timestamp, written_ms, now_ms)) is None:
+            time_ms = files.modified_ms(folder.log_of(segment)) if segment.size_bytes else segment.max_timestamp
         time_ms = later_ms if is_ahead(time_ms, now_ms) else time_ms
         later_ms = time_ms if segment.size_bytes else later_ms
         dated.append(segment if time_ms == segment.max_timestamp else replace(segment, max_timestamp=time_ms))

@@ -247,7 +247,8 @@ class TopicDefaults:
         "min.compaction.lag.ms",
         Integer(0, MAX_INT64),
         0,
-        "The age in milliseconds below which a record is never compacted.",
+        "How many milliseconds a record is safe from compaction after it was written, or after its timestamp if that "
+        "is later.",
         keeps=more_if_higher,
     )
 
