@@ -7,7 +7,7 @@ from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource
-from walrusmq.broker.handlers.steps.audit import audit
+from walrusmq.broker.handlers.steps.audit import audit, audit_refusal
 from walrusmq.broker.handlers.steps.omitted_configs import check_omissions
 from walrusmq.broker.metadata.commands import ResourceType, SetConfigs
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.security.dead_letter_acls import TOPIC_CONFIG, refusal_of_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol import mirrors
-from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
+from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation, RequestTimedOut
 from walrusmq.protocol.messages.alter_configs import (
     AlterConfigsRequest,
     AlterConfigsResourceResponse,
@@ -61,6 +61,8 @@ async def alter_resources(
     """Alter each resource, and yield the fields of its response. IncrementalAlterConfigs uses this too."""
     outcomes = await _alter(alterations, validate_only, context)
     async for alteration, error in context.slicer.each(zip(alterations, outcomes, strict=True)):
+        if not validate_only:
+            _audit(alteration, error, context)
         yield {
             "error_code": ErrorCode.NONE if error is None else error.code,
             "error_message": None if error is None else str(error),
@@ -100,23 +102,29 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
 
     for place, result in zip(requested, results, strict=True):
         outcomes[place] = result
-        _audit(requested[place], result, context)
     return outcomes
 
 
 def _audit(alteration: Alteration, outcome: KafkaError | None, context: Context) -> None:
-    """Log a change of configs. Only the values of topics and groups are shown, because a node's may be secret."""
+    """Log a change of configs. Only the values of topics and groups are shown, because a node's may be secret.
+
+    A refusal is logged too: aiokafka raises nothing for it, and kafkajs drops its reason.
+    """
     if outcome is None and {change.name for change in alteration.changes} == {mirrors.FED_MS, mirrors.LAG}:
         return  # a copy does this each minute
 
     kind = OWNERS.get(alteration.resource_type)
+    what = kind or "the settings of"
+    owner = alteration.resource_name or "all nodes"
+    if outcome is not None and not isinstance(outcome, RequestTimedOut):
+        audit_refusal(context, f"change {what}", owner, outcome)
+        return
+
     changes = [
         f"{name}={'(default)' if value is None else value}" if kind else name
         for name, _, value in alteration.changes[:MAX_LOGGED_CONFIGS]
     ]
-    did = f"changed {kind or 'the settings of'}"
-    name = alteration.resource_name or "all nodes"
-    audit(context, did, name, ", ".join(changes), outcome=outcome)
+    audit(context, f"changed {what}", owner, ", ".join(changes), outcome=outcome)
 
 
 def _refusal_of_dead_letters(alteration: Alteration, context: Context) -> KafkaError | None:

@@ -5,6 +5,9 @@ from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 from walrusmq.runtime.limits.log_budget import shortened
 
+#: A reason may quote what a client has sent. The limit leaves room for all configs that a refusal can name.
+MAX_REASON_CHARACTERS = 1000
+
 
 def who(context: Context) -> str:
     """The user of a request, and its address."""
@@ -22,6 +25,15 @@ def audit(context: Context, did: str, name: str, details: str = "", *, outcome: 
     if context.node.audit_log.admits(source):
         what = shortened(name) + (f" ({shortened(details)})" if details else "")
         audit_logger.info("%s %s", source, what, extra={"client_id": shortened(context.client_id or "")})
+
+
+def audit_refusal(context: Context, action: str, name: str, refusal: KafkaError) -> None:
+    """Log why an ``action``, such as "change topic", was refused."""
+    source = f"{who(context)} failed to {action}"
+    if context.node.audit_log.admits(source):
+        why = str(refusal)[:MAX_REASON_CHARACTERS]
+        client_id = shortened(context.client_id or "")
+        audit_logger.warning("%s %s: %s", source, shortened(name), why, extra={"client_id": client_id})
 
 
 async def audit_rules(context: Context, did: str, rules: list[Acl]) -> None:

@@ -3,6 +3,7 @@
 import logging
 
 import pytest
+from support.clients.own import send_values
 from support.nodes.embedded import running_node
 from support.timing.clocks import MovedClock
 
@@ -10,8 +11,11 @@ from walrusmq import Acl
 from walrusmq.broker.handlers.context import AUDIT_LINES_PER_SOURCE
 from walrusmq.client import Admin, BrokerError, Producer, TopicPartition
 from walrusmq.client.configs import alter_request
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.alter_configs import AlterableConfig, AlterConfigsRequest, AlterConfigsResource
 
 WHO = "User:ANONYMOUS at 127.0.0.1"
+TOPIC = 2
 BROKER = 4
 
 
@@ -79,3 +83,43 @@ async def test_a_storm_of_changes_and_of_expired_offsets_is_summed_up_and_hides_
     assert len(expiries) == 20
     assert expiries[0].endswith("have expired: offsets.retention.minutes is 10080")
     assert summary.startswith("40 more expiries of groups' offsets")
+
+
+async def replace_configs(admin, kind, name, configs, *, validate_only=False) -> int:
+    """Send an AlterConfigs, as aiokafka, kafkajs and Terraform do, and return its error code."""
+    stated = [AlterableConfig(name=config, value=value) for config, value in configs.items()]
+    resource = AlterConfigsResource(resource_type=kind, resource_name=name, configs=stated)
+    response = await admin.ask(AlterConfigsRequest(resources=[resource], validate_only=validate_only))
+    return response.responses[0].error_code
+
+
+async def test_a_refused_change_of_configs_is_logged_with_its_reason_until_each_value_is_stated(tmp_path, caplog):
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("t", configs={"retention.ms": "2592000000"})
+        await send_values(node.bootstrap_servers, "t", b"record")
+        caplog.clear()
+        caplog.set_level(logging.WARNING, "walrusmq.audit")
+
+        assert await replace_configs(admin, TOPIC, "t", {}, validate_only=True) == ErrorCode.INVALID_CONFIG
+        assert audited(caplog) == []
+
+        assert await replace_configs(admin, TOPIC, "t", {}) == ErrorCode.INVALID_CONFIG
+        assert await replace_configs(admin, TOPIC, "t", {"retention.ms": "604800000"}) == ErrorCode.NONE
+        assert await replace_configs(admin, TOPIC, "t", {}) == ErrorCode.NONE
+
+    (line,) = audited(caplog)
+    assert line.startswith("failed to change topic t: AlterConfigs replaces all configs")
+    assert "retention.ms from 2592000000 to 604800000" in line
+
+
+async def test_refusals_show_no_secret_and_fill_no_log(tmp_path, caplog) -> None:
+    caplog.set_level(logging.WARNING, "walrusmq.audit")
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        for name in ("cluster.secret", "ssl.key.password", "ssl.keystore.password", "misspelt.password"):
+            assert await replace_configs(admin, BROKER, "", {name: "hush", "x": "y"}) != ErrorCode.NONE
+        for _ in range(AUDIT_LINES_PER_SOURCE):
+            assert await replace_configs(admin, BROKER, "", {"slow.request.ms": "x" * 30_000}) != ErrorCode.NONE
+
+    assert len(audited(caplog)) == AUDIT_LINES_PER_SOURCE
+    assert "hush" not in caplog.text
+    assert max(map(len, audited(caplog))) < 2000
