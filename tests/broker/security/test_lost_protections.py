@@ -17,11 +17,16 @@ from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.certificates import make_certificates
 
 ANY = "127.0.0.1:0"
+OUTSIDE = "0.0.0.0:0"
 MAP = "listener.security.protocol.map"
 TLS = {"listeners": f"SSL://{ANY}"}
 LOGINS = {"listeners": f"SASL_PLAINTEXT://{ANY}"}
 ACLS = {"authorizer": "standard"}
 GATEWAY = {"gateway.listen": ANY}
+OPEN_PAGE = {"http.listen": OUTSIDE}
+OPEN_REGISTRY = {"schema.registry.listen": OUTSIDE}
+OPEN_TO_NODES = {"internal.listen": OUTSIDE, "cluster.secret": "the secret of this test"}
+PLAIN = {"listeners": f"PLAINTEXT://{ANY}"}
 RULE = Acl.deny("*", "read", topic="salaries")
 
 
@@ -41,8 +46,10 @@ async def start_once(folder, given):
         ({}, TLS, f"listeners=PLAINTEXT://{ANY}"),
         (TLS, {"ssl.client.auth": "required"}, "listener.name.ssl.ssl.client.auth=none"),
         ({"listeners": f"PLAINTEXT://{ANY}"}, {MAP: "PLAINTEXT:SASL_PLAINTEXT"}, f"{MAP}=PLAINTEXT:PLAINTEXT"),
-        (TLS, {"http.security.protocol": "SSL"}, "http.security.protocol=PLAINTEXT"),
-        (TLS, {"security.inter.broker.protocol": "SSL"}, "security.inter.broker.protocol=PLAINTEXT"),
+        (PLAIN | OPEN_PAGE, {"http.security.protocol": "SSL"}, "http.security.protocol=PLAINTEXT"),
+        (PLAIN | OPEN_REGISTRY, {"http.security.protocol": "SSL"}, "http.security.protocol=PLAINTEXT"),
+        (OPEN_PAGE, GATEWAY | {"gateway.security.protocol": "SASL_PLAINTEXT"}, f"listeners=PLAINTEXT://{ANY}"),
+        (PLAIN | OPEN_TO_NODES, {"security.inter.broker.protocol": "SSL"}, "security.inter.broker.protocol=PLAINTEXT"),
         (TLS | GATEWAY, {"gateway.security.protocol": "SASL_SSL"}, "gateway.security.protocol=SSL"),
     ],
 )
@@ -55,6 +62,46 @@ async def test_a_restart_without_a_protection_is_refused_until_its_advice_is_fol
     await start_once(tmp_path, kept | lost)
     await start_once(tmp_path, kept | dict([way_off.split("=")]))
     await start_once(tmp_path, kept)
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(
+    ("kept", "port"),
+    [
+        (TLS, OPEN_PAGE),
+        (TLS, OPEN_REGISTRY),
+        (TLS, OPEN_TO_NODES),
+        (PLAIN, OPEN_PAGE | {"http.security.protocol": "SSL"}),
+        (PLAIN, OPEN_TO_NODES | {"security.inter.broker.protocol": "SSL"}),
+        ({}, GATEWAY | {"gateway.security.protocol": "SASL_PLAINTEXT"}),
+    ],
+)
+async def test_a_port_can_be_closed_and_opened_again(tmp_path, kept, port):
+    for given in (kept | port, kept, kept | port):
+        await start_once(tmp_path, given)
+
+
+@pytest.mark.medium
+async def test_a_node_with_a_closed_page_joins_nodes_whose_pages_have_https(tmp_path):
+    usual = make_certificates(tmp_path / "certs").settings() | TLS | {"cluster.secret": "the secret of this test"}
+    usual |= {"internal.listen": ANY, "http.listen": ANY, "fsync": "never"}
+    async with Node(Settings.load(usual | OPEN_PAGE | {"data.dir": tmp_path / "1"})) as first:
+        joining = {"data.dir": tmp_path / "2", "join": "{}:{}".format(*first.internal_address)}
+        async with Node(Settings.load(usual | joining)) as second:
+            assert second.cluster_id == first.cluster_id
+
+
+@pytest.mark.medium
+async def test_a_member_keeps_tls_between_nodes_even_on_loopback(tmp_path):
+    usual = make_certificates(tmp_path / "certs").settings() | TLS | {"cluster.secret": "the secret of this test"}
+    usual |= {"internal.listen": ANY, "http.listen": ANY, "fsync": "never"}
+    protected = usual | {"security.inter.broker.protocol": "SSL"}
+    async with Node(Settings.load(protected | {"data.dir": tmp_path / "1"})) as first:
+        joining = {"data.dir": tmp_path / "2", "join": "{}:{}".format(*first.internal_address)}
+        async with Node(Settings.load(protected | joining)):
+            pass
+        with pytest.raises(SettingError, match="TLS between nodes"):
+            await Node(Settings.load(usual | joining)).start()
 
 
 async def test_an_empty_variable_turns_no_protection_off(tmp_path):
