@@ -38,7 +38,8 @@ EXPOSE 9092 9094
 # is asked again. Its certificate isn't checked, since it needn't name 127.0.0.1. The pages are on 9404 if clients have 9094.
 # The host is in bytes: getaddrinfo passes a string through the IDNA codec, which each check would have to compile.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["python", "-I", "-S", "-c", "import os, socket, sys; \
-port = os.environ.get('WALRUS_HTTP_LISTEN', '').split(':')[-1] or (9094 if socket.socket().connect_ex(('127.0.0.1', 9404)) else 9404); \
+port = (os.environ.get('WALRUS_HTTP_LISTEN') or os.environ.get('KAFKA_HTTP_LISTEN', '')).split(':')[-1] \
+or (9094 if socket.socket().connect_ex(('127.0.0.1', 9404)) else 9404); \
 dial = lambda: socket.create_connection((b'127.0.0.1', port), 4); \
 ask = lambda node: node.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n') or node.makefile().read(); answer = ask(dial()); \
 answer = ask(__import__('ssl')._create_unverified_context().wrap_socket(dial())) if 'https://' in answer else answer; \

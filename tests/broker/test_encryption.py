@@ -219,13 +219,14 @@ async def test_a_cluster_without_any_plaintext_port_copies_forwards_and_reports(
             page.writer.write(b"GET /metrics HTTP/1.0\r\n\r\n")
             assert f'expiry_timestamp_seconds{{file="{made.ca}"}}' in (await page.reader.read()).decode()
         await until(lambda: not one.monitoring.readiness.reasons())
-        assert await health_check_of_image(one) == b"ready\n"
+        for variable in ("WALRUS_HTTP_LISTEN", "KAFKA_HTTP_LISTEN"):
+            assert await health_check_of_image(one, variable) == b"ready\n"
 
 
-async def health_check_of_image(node):
+async def health_check_of_image(node, variable="WALRUS_HTTP_LISTEN"):
     dockerfile = (Path(__file__).parents[2] / "Dockerfile").read_text().replace("\\\n", "")
     _, *words = json.loads(re.search(r"^HEALTHCHECK .*? CMD (.*)", dockerfile, re.MULTILINE)[1])
-    environment = {"WALRUS_HTTP_LISTEN": f"0.0.0.0:{node.http_address[1]}"}
+    environment = {variable: f"0.0.0.0:{node.http_address[1]}"}
     check = await asyncio.create_subprocess_exec(sys.executable, *words, env=environment, stdout=-1)
     output, _ = await check.communicate()
     assert check.returncode == 0

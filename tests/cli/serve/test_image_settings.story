@@ -194,8 +194,6 @@
 | listen 0.0.0.0:9092 as localhost:9092; http.listen=0.0.0.0:9094
 >>> show("LISTENER_A_SSL_CLIENT_AUTH=required")
 | refused: KAFKA_LISTENER_A_SSL_CLIENT_AUTH would be ignored, and let more clients in: did you mean ssl.client.auth?
->>> show("HTTP_SECURITY_PROTOCOL=SSL")
-| refused: KAFKA_HTTP_SECURITY_PROTOCOL would be ignored, and let more clients in: it is read as WALRUS_HTTP_SECURITY_PROTOCOL
 >>> show("SECURITY_PROTOCOL=SSL")
 | listen 0.0.0.0:9092 as localhost:9092; http.listen=0.0.0.0:9094
 

@@ -27,7 +27,8 @@
 | listeners=SSL://:1
 | Kafka's settings taken: KAFKA_LISTENERS; no effect here: KAFKA_SSL_KEYSTORE_LOCATION, KAFKA_SSL_KEY_CREDENTIALS, KAFKA_SSL_KEY_PASSWORD
 >>> show(f"{TLS} SSL_CERTIFICATE_LOCATION=/c")
-| refused: KAFKA_SSL_CERTIFICATE_LOCATION is a client's setting: set WALRUS_SSL_CERTIFICATE_LOCATION
+| listeners=SSL://:1; ssl.certificate.location=/c
+| Kafka's settings taken: KAFKA_LISTENERS, KAFKA_SSL_CERTIFICATE_LOCATION
 >>> show(f"{TLS} SSL_CERTIFICATE_LOCATION=/c SSL_KEYSTORE_LOCATION=/k")
 | listeners=SSL://:1; ssl.certificate.location=/k
 | Kafka's settings taken: KAFKA_LISTENERS, KAFKA_SSL_KEYSTORE_LOCATION; unknown, and ignored: KAFKA_SSL_CERTIFICATE_LOCATION

@@ -73,8 +73,10 @@ class KafkaSetup:
         self.product = "Kafka"
         """What the set-up was written for."""
         self.is_bitnami = False
-        self.blanks: set[str] = set()
-        """The names of the settings that were given with an empty value."""
+        self.blanks: dict[str, Entry] = {}
+        """The settings that were given with an empty value."""
+        self.of_others: dict[str, Entry] = {}
+        """The variables that are named like one of our settings, but may be meant for another program."""
         self.asking_for_logins: list[Entry] = []
         """Redpanda's entries that ask for logins at all ports. They aren't translated."""
         self._outcomes: dict[str, Outcome] = {}
@@ -130,7 +132,7 @@ class KafkaSetup:
             self.record_outcome(self.entries.pop(name), Outcome.OVERRIDDEN)
 
         if is_empty:
-            self.blanks.add(name)
+            self.blanks[name] = entry
             self.record_outcome(entry, Outcome.NO_EFFECT)
         else:
             self.entries[name] = entry
@@ -186,10 +188,6 @@ class KafkaSetup:
         It doesn't show the value, which may be a secret.
         """
         return SettingError(f"{entry.named} {why}")
-
-    def is_ignored(self, label: str) -> bool:
-        """Whether an entry with this label was given, but is unknown."""
-        return self._outcomes.get(label) is Outcome.UNKNOWN
 
     @property
     def has_unknown(self) -> bool:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
-from walrusmq.broker.settings.protection import BETWEEN_NODES, CIPHERS, CLIENT_AUTH, maps_to_protection
+from walrusmq.broker.settings.protection import BETWEEN_NODES, CIPHERS, CLIENT_AUTH, FOR_HTTP, maps_to_protection
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, quote_text
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.kafka_images.settings import jaas
@@ -31,6 +31,10 @@ STORES = {
     "keystore": ("ssl.certificate.location", "ssl.key.password"),
     "truststore": ("ssl.ca.location", "ssl.ca.password"),
 }
+CERTIFICATE_SETTINGS = ("ssl.certificate.location", "ssl.key.location")
+CA_SETTINGS = ("ssl.ca.location", "ssl.ca.password")
+#: librdkafka's clients have these settings too.
+PEM_SETTINGS = CERTIFICATE_SETTINGS + CA_SETTINGS
 
 #: The per-listener overrides that can be ignored without weakening security.
 _HARMLESS = re.compile(
@@ -88,7 +92,7 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
     missing = [name for name in RESTRICTING if not setup.has(name) and not setup.has(KAFKAS_NAMES.get(name, name))]
     for name, entry in unknown.items():
         meant = difflib.get_close_matches(name, missing, n=1, cutoff=MISSPELT_LIKENESS)
-        if name.endswith("security.protocol") and meant != [name]:  # this is probably a client's setting
+        if name.endswith("security.protocol"):  # this is probably a client's setting
             continue
         if not meant and name.count(".") > CLIENT_AUTH.count("."):  # it may be a per-listener override
             ending = ".".join(name.split(".")[-3:])
@@ -101,9 +105,7 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
         if not is_mapped and not is_restrictive:
             continue
 
-        variable = "WALRUS_" + name.upper().replace(".", "_")
-        advice = f"it is read as {variable}" if name == meant[0] else f"did you mean {meant[0]}?"
-        raise setup.refusal(entry, f"would be ignored, and let more clients in: {advice}")
+        raise setup.refusal(entry, f"would be ignored, and let more clients in: did you mean {meant[0]}?")
 
 
 def _admits_everybody(listeners: str) -> bool:
@@ -115,7 +117,11 @@ def _admits_everybody(listeners: str) -> bool:
 
 
 def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, str]:
-    """Translate TLS and SASL, and return the listed users with their passwords. Raises SettingError."""
+    """Translate ACLs, TLS and SASL, and return the listed users with their passwords. Raises SettingError."""
+    # As in Kafka, an empty class name means no authorizer. It never replaces one that another source names.
+    if (blank := setup.blanks.get("authorizer.class.name")) and not setup.has("authorizer.class.name"):
+        setup.imply("authorizer", "none", blank)
+
     ports = [port for port in ports_in(setup) if not port.is_for_controllers]
     is_tls_between_nodes = _translate_between_nodes(setup, is_cluster=is_cluster)
     users = _translate_logins(setup, [port for port in ports if port.protocol.startswith("SASL")])
@@ -126,6 +132,7 @@ def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, st
     else:
         setup.drop(*(name for name in list(setup.entries) if re.match(r"ssl\.(?:key|trust)store\.", name)))
 
+    _fill_in_tls_files(setup, with_tls)
     _check_overrides(setup)
     return users
 
@@ -144,10 +151,18 @@ def _translate_between_nodes(setup: KafkaSetup, *, is_cluster: bool) -> bool:
     needs_tls = may_have_peers and any(protocol.endswith("SSL") for protocol in protocols)
 
     cause = setup.entries.get(BETWEEN_NODES) or setup.entries.get("listeners")
-    setup.drop(BETWEEN_NODES)
+    if needs_tls or setup.text(BETWEEN_NODES).upper() != PLAINTEXT or _has_tls_by_default(setup):
+        setup.drop(BETWEEN_NODES)
     if needs_tls and cause is not None:
         setup.imply(BETWEEN_NODES, "SSL", cause)
     return needs_tls
+
+
+def _has_tls_by_default(setup: KafkaSetup) -> bool:
+    """Whether the listeners give the internal port TLS. Kafka's choice of a listener then doesn't take it away."""
+    ports = [port for port in ports_in(setup) if not port.is_for_controllers]
+    in_clear = [port for port in ports if not port.protocol.endswith("SSL")]
+    return len(in_clear) < len(ports) and all(is_loopback(port.address.host) for port in in_clear)
 
 
 def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes: bool) -> None:
@@ -170,9 +185,31 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
         _translate_store(setup, prefix, "keystore", is_needed=True)
         _translate_store(setup, prefix, "truststore", is_needed=needs_ca)
 
-    has_certificate = any(setup.has(f"{prefix}ssl.certificate.location") for prefix in prefixes)
-    if not has_certificate and setup.is_ignored("KAFKA_SSL_CERTIFICATE_LOCATION"):
-        raise SettingError("KAFKA_SSL_CERTIFICATE_LOCATION is a client's setting: set WALRUS_SSL_CERTIFICATE_LOCATION")
+
+def _fill_in_tls_files(setup: KafkaSetup, ports: list[Port]) -> None:
+    """Take the variables of `PEM_SETTINGS` only for files that the node needs and lacks. They may be a client's."""
+    has_node_tls = setup.in_force(BETWEEN_NODES).upper() == "SSL"
+    has_other_tls = any(
+        setup.in_force(name).upper().endswith("SSL") for name in (FOR_HTTP, "gateway.security.protocol")
+    )
+    checking = [port for port in ports if _checks_clients(setup, port)]
+
+    for names, needing, is_needed_anyway in (
+        (CERTIFICATE_SETTINGS, ports, has_node_tls or has_other_tls),
+        (CA_SETTINGS, checking, has_node_tls),
+    ):
+        location = names[0]
+        is_needed = is_needed_anyway or not all(setup.has(_prefix(port) + location) for port in needing)
+        if is_needed and location in setup.of_others and not setup.has(location):
+            for name in setup.of_others.keys() & names:
+                setup.imply(name, setup.of_others[name].text, setup.of_others[name])
+
+
+def _checks_clients(setup: KafkaSetup, port: Port) -> bool:
+    name = _prefix(port) + CLIENT_AUTH
+    if not setup.has(name) and port.protocol == "SSL":
+        name = CLIENT_AUTH
+    return setup.in_force(name).lower() not in ("", "none")
 
 
 def _read_credentials(setup: KafkaSetup, what: str) -> None:

@@ -15,7 +15,7 @@ from walrusmq.kafka_images.settings import awaited_lines, guards, image, redpand
 from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, KafkaSetup, Outcome, kafka_variables
 from walrusmq.kafka_images.settings.older_images import ListedTopic, imply_advertised_listener, listed_topics
 from walrusmq.kafka_images.settings.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
-from walrusmq.kafka_images.settings.protection import refuse_misspelt_protection, translate_protection
+from walrusmq.kafka_images.settings.protection import PEM_SETTINGS, refuse_misspelt_protection, translate_protection
 from walrusmq.kafka_images.settings.quorum import translate_quorum
 from walrusmq.kafka_images.settings.zookeeper import find_other_brokers
 from walrusmq.runtime.network.address import Address
@@ -30,6 +30,25 @@ SYNONYMS = (
     RETENTION_NAMES,
     ("log.roll.ms", "log.roll.hours"),
     ("authorizer", "authorizer.class.name"),
+)
+#: Our settings are read from ``KAFKA_*`` variables too, so that the advice of a refusal works there. These aren't.
+NOT_AS_VARIABLES = frozenset(
+    {
+        # Clients and the images' scripts use these names.
+        "log.format",
+        "log.level",
+        "schema.registry",
+        "schema.registry.password",
+        "schema.registry.url",
+        "schema.registry.username",
+        *PEM_SETTINGS,
+        # This is a common slip for advertised.listeners.
+        "advertised.listener",
+        # A variable that Kafka ignores mustn't move the data, or put it at risk.
+        "data.dir",
+        "fsync",
+        "fsync.interval.ms",
+    }
 )
 #: The sizes of segments that Kafka 3 allowed, and Kafka 4 doesn't.
 SMALL_SEGMENT_BYTES = range(14, 1 << 20)
@@ -122,7 +141,7 @@ def translate(
         awaited_lines=awaited,
         more_registry_addresses=more_registry_addresses,
         addresses=addresses,
-        blanks=setup.blanks,
+        blanks=set(setup.blanks),
         assumed_addresses=assumed_addresses,
     )
 
@@ -213,14 +232,17 @@ def _read(
 
 def _drop_unusable(setup: KafkaSetup, known: Mapping[str, Setting]) -> None:
     """Drop the entries that only look like our settings. Raises SettingError for a misspelt security setting."""
-    is_kafkas = _is_kafkas(known)
     unknown = {name: entry for name, entry in setup.entries.items() if _outcome(name, known) is Outcome.UNKNOWN}
     for name, entry in list(setup.entries.items()):
-        if entry.source is Source.KAFKAS_VARIABLE and name in known and not is_kafkas(name):
-            unknown[name] = setup.entries.pop(name)
-            setup.record_outcome(entry, Outcome.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either
+        if entry.source is Source.KAFKAS_VARIABLE and name in NOT_AS_VARIABLES:
+            unknown[name] = setup.of_others[name] = setup.entries.pop(name)
+            setup.record_outcome(entry, Outcome.UNKNOWN)
     refuse_misspelt_protection(setup, unknown)
     _refuse_misnamed_retention(setup, unknown, known[RETENTION_NAMES[0]].default)
+
+    is_turned_off = setup.text("authorizer").lower() == "none" and setup.entries["authorizer"].source is not Source.FILE
+    if is_turned_off and "authorizer.class.name" in setup.entries:  # Kafka would enforce the ACLs
+        setup.record_outcome(setup.entries.pop("authorizer"), Outcome.OVERRIDDEN)
 
     if setup.text("broker.id") == "-1":  # ZooKeeper would choose one
         setup.drop("broker.id")
