@@ -21,14 +21,14 @@ from walrusmq.broker.overview.page_commands import commands_about
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.record_browser.record_pages import RecordPageRequest
 from walrusmq.broker.record_browser.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
-from walrusmq.broker.record_browser.viewers_client import CLIENT_ID, Viewer, ViewersThread
+from walrusmq.broker.record_browser.viewers_client import CLIENT_ID, Viewer, ViewersThread, is_unanswered
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.security.host_guard import is_own_name
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin.admin import Admin
-from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import to_wire
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
@@ -310,6 +310,8 @@ class OverviewPages:
             viewer = Viewer(self._node, self._encryption, Client(request.principal, request.peer))
             body = await thread.run(viewer, as_json)
         except (ClientError, KafkaError, TimeoutError) as error:
+            if isinstance(error, ConnectError) and error.address and is_unanswered(error):
+                return _build_refusal(503, f"The node at {error.address} doesn't answer.")
             is_missing = isinstance(error, BrokerError) and error.code == ErrorCode.GROUP_ID_NOT_FOUND
             return _build_refusal(404 if is_missing else 503, str(error) or "The cluster took too long to answer.")
         return HttpResponse(200, body, "application/json", SECURITY_HEADERS)

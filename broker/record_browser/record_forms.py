@@ -38,6 +38,8 @@ def format_record(record: Record, room: DisplayLimits, decoder: Decoder | None =
         if decoder and (data := contents[part]) and (decoded := decoder.decode(record, is_key=part == "key")):
             text = {"text": decode_text(decoded.text, max_bytes), "isCut": len(decoded.text) > max_bytes}
             data["decoded"] = {"schema": decoded.schema, "type": decoded.schema_type} | text
+            if decoded.misfit is not None:
+                data["decoded"]["misfit"] = decoded.misfit
     return _place(record) | contents | {"headers": headers, "headerCount": len(record.headers)}
 
 

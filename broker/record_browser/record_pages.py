@@ -17,14 +17,18 @@ from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.record_browser.record_forms import IN_LIST, WHOLE, Json, format_record, plain
 from walrusmq.broker.record_browser.record_query import UNKNOWN, RecordQuery
 from walrusmq.broker.record_browser.record_walk import PageState, Walk
+from walrusmq.broker.record_browser.viewers_client import is_unanswered
 from walrusmq.client.admin.admin import Admin
 from walrusmq.client.consumer.isolation import READ_COMMITTED
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
 from walrusmq.client.offsets.lookups import LATEST, find_some_offsets
 from walrusmq.client.records import Record
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import first_few
+from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.time_slicer import Steps
 from walrusmq.runtime.work.background import Pace
 
@@ -40,6 +44,9 @@ Other viewers are waiting.
 """
 PARTITIONS_AT_ONCE = 8
 MAX_PROBLEMS = 5
+MAX_NAMED_PARTITIONS = 20
+MIN_WIDTH = 4
+"""A first stretch has at least this many offsets, so that a walk sees past a last record with an old timestamp."""
 
 
 class RecordPageRequest:
@@ -53,7 +60,8 @@ class RecordPageRequest:
         self._query = query
         self._live = {node.id for node in image.live_nodes}
         self._images: dict[TopicPartition, PartitionImage] = {}
-        self._problems: dict[int, str] = {}
+        self._problems: dict[int, ClientError] = {}
+        """Why a partition has no walk."""
         self._walks: list[Walk] = []
         self._reached_ms: int | None = None
 
@@ -104,14 +112,11 @@ class RecordPageRequest:
         return ".".join(str(places.get(index, at)) for index, at in zip(self._query.partitions, given, strict=True))
 
     def _all_problems(self) -> list[str]:
-        found = [f"Partition {index} can't be read: {why}." for index, why in sorted(self._problems.items())]
+        found = _describe(self._problems | {walk.where.partition: walk.problem for walk in self._walks if walk.problem})
         if self._decoder is not None and self._decoder.problem is not None:
             found.append(self._decoder.problem)
 
         for walk in self._walks:
-            if walk.problem:
-                found.append(f"Partition {walk.where.partition} can't be read further: {walk.problem}.")
-
             low, high = sorted((walk.first, walk.place))
             found += [
                 f"Offsets {first:,} to {end - 1:,} of partition {walk.where.partition} are left out: they are only on"
@@ -134,13 +139,15 @@ class RecordPageRequest:
             show=show,
             limit=query.limit,
             pace=pace,
+            now_ms=clocks.wall_ms(),
             decoder=self._decoder,
         )
         await self._begin(reading)
 
         walks = self._walks
         records = list[Json]()
-        width = min(query.limit, 2 * query.limit // max(1, sum(walk.needs_reading for walk in walks)) + 1)
+        share = 2 * query.limit // max(1, sum(walk.needs_reading for walk in walks)) + 1
+        width = min(query.limit, max(MIN_WIDTH, share))
         pick = max if query.is_backward else min
         ends_s = clock() + READING_S
         taken: Counter[Walk] = Counter()
@@ -169,7 +176,7 @@ class RecordPageRequest:
         query = self._query
         for where, image in self._images.items():
             if self._live.isdisjoint(image.open.members):
-                self._problems[where.partition] = "it has no leader"
+                self._problems[where.partition] = BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"reading {where}")
 
         ends = await self._offsets(reading.cluster, LATEST)
         if query.time_ms is not None:
@@ -207,10 +214,24 @@ class RecordPageRequest:
             try:
                 await backoff.wait("finding offsets", problem)
             except ClientError as error:
-                self._problems |= {where.partition: str(error) for where in wanted}
+                self._problems |= {where.partition: error for where in wanted}
                 break
 
         return found
+
+
+def _describe(problems: dict[int, ClientError]) -> list[str]:
+    """One line for all partitions that have the same problem."""
+    by_reason: dict[str, list[str]] = {}
+    for index, error in sorted(problems.items()):
+        reason = "no leader answers" if is_unanswered(error) else str(error)
+        by_reason.setdefault(reason, []).append(str(index))
+
+    lines = []
+    for reason, indexes in by_reason.items():
+        noun = "Partition" if len(indexes) == 1 else "Partitions"
+        lines.append(f"{noun} {first_few(indexes, MAX_NAMED_PARTITIONS)} can't be read: {reason}.")
+    return lines
 
 
 def _merge_by_time(records: list[Json]) -> list[Json]:

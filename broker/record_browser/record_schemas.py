@@ -5,12 +5,14 @@ This runs on a `ViewersThread`, and never on the node's event loop.
 
 import asyncio
 import json
+from codecs import BOM_UTF8
 from collections import Counter
 from collections.abc import Iterable
 from itertools import product
 from typing import NamedTuple
 from uuid import UUID
 
+from walrusmq.client.record_search import is_binary
 from walrusmq.client.records import Record
 from walrusmq.client.registry.http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry.imports import parsed
@@ -48,6 +50,8 @@ class Decoded(NamedTuple):
     schema: int | str
     schema_type: str
     text: bytes
+    misfit: str | None = None
+    """Why the text breaks its JSON Schema, if it does."""
 
 
 class CachedSchema(NamedTuple):
@@ -137,7 +141,7 @@ class Decoder:
         self._lookups_s -= clocks.steady_s() - began_s
 
     def decode(self, record: Record, *, is_key: bool) -> Decoded | None:
-        """The key or the value as JSON, if it fits a schema that `learn` has found."""
+        """The key or the value as JSON, if it names a schema that `learn` has found, and is in that schema's format."""
         framed = _find_schema_frame(record, is_key=is_key)
         if framed is None or (found := self._schemas.get(framed.schema)) is None:
             return None
@@ -150,15 +154,20 @@ class Decoder:
             return None
 
         schema_type, schema = found
+        named = framed.schema if isinstance(framed.schema, int) else str(framed.schema)
+        is_json = schema_type == "JSON"
+        stored = framed.payload.removeprefix(BOM_UTF8) if is_json else b""
         began_s = clocks.steady_s()
         try:
-            text = self._as_json(schema.decode(framed.payload, as_json=True))
-        except DoesNotFit:
-            return None  # the data only happens to begin like a schema id
+            value = schema.decode(framed.payload, as_json=True)
+            # Writing JSON anew would change the digits of its numbers.
+            return Decoded(named, schema_type, stored if is_json else self._as_json(value))
+        except DoesNotFit as error:
+            if stored and not is_binary(stored, len(stored)):
+                return Decoded(named, schema_type, stored, misfit=str(error))
+            return None  # the data may only happen to begin like a schema id
         finally:
             self._decoding_s -= clocks.steady_s() - began_s
-
-        return Decoded(framed.schema if isinstance(framed.schema, int) else str(framed.schema), schema_type, text)
 
     def text_of(self, record: Record, part: str) -> bytes | None:
         """The JSON of the ``"key"`` or the ``"value"``, for a search."""

@@ -26,7 +26,9 @@ from walrusmq.client.offsets.lookups import EARLIEST, find_offsets
 from walrusmq.client.record_search import Search, may_name_schema
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.records.batch import NO_TIMESTAMP
 from walrusmq.protocol.records.header import BatchHeader
+from walrusmq.runtime.timing.clocks import is_ahead
 from walrusmq.runtime.work.background import Pace
 
 if TYPE_CHECKING:
@@ -51,6 +53,10 @@ class Step(NamedTuple):
     """A matching record, or the end of a stretch. The page merges all partitions' steps by their first three fields."""
 
     time_ms: int
+    """In a backward walk, this is no older than the records before it in its stretch, since it was written after them.
+
+    Otherwise one old timestamp would hide the newer ones behind it. A timestamp that lies ahead counts only for itself.
+    """
     offset: int
     partition: int
     place: int
@@ -68,6 +74,7 @@ class PageState:
     show: Callable[[Record], Json]
     limit: int
     pace: Pace
+    now_ms: int
     decoder: Decoder | None = None
 
     def finds(self, record: Record) -> bool:
@@ -102,7 +109,7 @@ class Walk:
         self.first = self.place = max(self.start, min(place, end))
         """Where the walk began, and where it is after the steps that the page has consumed."""
         self.steps: deque[Step] = deque()
-        self.problem: str | None = None
+        self.problem: ClientError | None = None
         """The error that has ended the walk, if any."""
         self.lost = joined(
             [(segment.first_offset, segment.end_offset) for segment in image.sealed if is_lost(segment, live)]
@@ -131,7 +138,7 @@ class Walk:
         try:
             await (self._read_backward() if self._reading.is_backward else self._read_forward())
         except ClientError as error:
-            self.problem = str(error)
+            self.problem = error
 
     async def _read_forward(self) -> None:
         start = next((after for first, after in self._gaps if first <= self._read < after), self._read)
@@ -144,7 +151,7 @@ class Walk:
         found = 0
         async for last in self._records(position, self.end):
             if self._reading.finds(last):
-                self._add(last, last.offset + 1)
+                self._add(last, last.timestamp, last.offset + 1)
                 found += 1
                 if found == self._width:
                     self._width = min(self._width * GROWTH, self._reading.limit)
@@ -156,9 +163,10 @@ class Walk:
     async def _read_backward(self) -> None:
         end = self._read
         at = start = max(self.start, start_of_last(self._width, end, self._gaps))
-        found: deque[Record] = deque(maxlen=self._reading.limit)
+        found: deque[tuple[Record, int]] = deque(maxlen=self._reading.limit)
         is_long_search = self._reading.search is not None and end != self.first
         oldest = None
+        latest_ms = NO_TIMESTAMP
         size_bytes = 0
         decoded = 0
 
@@ -177,16 +185,18 @@ class Walk:
             async for record in self._records(position, end):
                 oldest = oldest or record
                 decoded += 1
+                if record.timestamp > latest_ms and not is_ahead(record.timestamp, self._reading.now_ms):
+                    latest_ms = record.timestamp
                 if self._reading.finds(record):
-                    found.append(record)
+                    found.append((record, max(record.timestamp, latest_ms)))
 
             at = position.fetched or end
             size_bytes = size_bytes + max(fetched_bytes, position.unpacked_bytes)
 
-        for record in reversed(found):
-            self._add(record, record.offset)
+        for record, time_ms in reversed(found):
+            self._add(record, time_ms, record.offset)
         if len(found) == found.maxlen:  # the deque may have dropped older matches
-            self._read = found[0].offset
+            self._read = self.steps[-1].place
             return
 
         self._reach(start, oldest)
@@ -201,9 +211,9 @@ class Walk:
         if oldest is not None:
             self._width = min(self._width, MAX_STRETCH_OFFSETS * self._scale)
 
-    def _add(self, record: Record, place: int) -> None:
+    def _add(self, record: Record, time_ms: int, place: int) -> None:
         self._reading.pace.step()
-        self.steps.append(Step(record.timestamp, record.offset, record.partition, place, self._reading.show(record)))
+        self.steps.append(Step(time_ms, record.offset, record.partition, place, self._reading.show(record)))
 
     def _reach(self, place: int, last: Record | None) -> None:
         """End a stretch, of which ``last`` is the furthest record."""

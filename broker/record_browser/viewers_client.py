@@ -15,9 +15,10 @@ from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATION
 from walrusmq.broker.security.gateway_tokens import ANY_NODE, Client
 from walrusmq.broker.settings.listeners import protocol_of_key
 from walrusmq.client.admin.admin import Admin
-from walrusmq.client.errors import check
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, check
 from walrusmq.client.network.cluster import CONNECT_TIMEOUT_S
 from walrusmq.client.network.connection import Connection
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.runtime.network.address import Address
 from walrusmq.runtime.tls import channel_binding
@@ -31,6 +32,15 @@ CLIENT_ID = "walrusmq-page"
 REQUEST_TIMEOUT_MS = 5_000
 TIMEOUT_S = 15.0
 """The time limit for waiting for the thread, and again for the work itself."""
+
+
+def is_unanswered(error: ClientError) -> bool:
+    """Whether an error only says that a node or a leader is away. Its advice is for clients, and would mislead."""
+    if isinstance(error, ConnectError):
+        return error.reason not in (error.TLS, error.LOGIN, error.NOT_KAFKA, error.VERSION)
+    if isinstance(error, BrokerError):
+        return error.code in (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    return isinstance(error, Timeout)
 
 
 class Viewer:

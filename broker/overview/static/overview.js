@@ -49,7 +49,7 @@ function draw() {
 }
 
 history.scrollRestoration = "manual"  // the browser would try before the view is there
-addEventListener("click", event => event.target.closest("a") && history.replaceState({ scrolled: scrollY }, ""))
+addEventListener("click", event => event.target.closest("a") && history.replaceState({ ...history.state, scrolled: scrollY }, ""))
 addEventListener("hashchange", () => cluster.id && navigate())
 keepFocus()
 watch(() => view ? draw() : navigate())

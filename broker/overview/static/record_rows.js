@@ -28,6 +28,11 @@ class Row {
       ...cells.map((children, at) => make("td", { className: COLUMNS[at][0] }, ...children)))
   }
 
+  close() {
+    this.details = null
+    this.opener.ariaExpanded = "false"
+  }
+
   async toggle() {
     const { topic, record: { partition, offset } } = this, cell = make("td", { colSpan: COLUMNS.length })
     this.details = this.details ? null : make("tr", { className: "details" }, cell)
@@ -66,6 +71,12 @@ export class RecordRows {
   get lastOpened() { return [...this.rows.values()].filter(row => row.details).sort((a, b) => a.toggledMs - b.toggledMs).at(-1) }
 
   get hasOpenRow() { return Boolean(this.lastOpened) }
+
+  /** This doesn't call `onToggle`. */
+  closeAll() {
+    for (const row of this.rows.values()) row.close()
+    this.#arrange()
+  }
 
   /** Show these records. With `isNews`, those that weren't there light up. */
   draw(records, { find = "", in: place, topicId }, isNews) {

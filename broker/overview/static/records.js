@@ -14,6 +14,9 @@ const SEARCH_MS = 10_000  // then the viewer decides whether to go on
 const RETRY_MS = 3000     // after a refusal, or a page with problems
 const LASTING_REFUSALS = [400, 403]
 
+const RECREATED = "This topic was deleted and created again. These are the records of the new one."
+const NO_PARTITION = "The link names a partition that this topic doesn't have. These are the records of those that it has."
+
 const pick = (parameters, ...names) => Object.fromEntries(names.filter(name => parameters[name]).map(name => [name, parameters[name]]))
 
 const note = (className, ...children) => make("p", { className }, ...children)
@@ -25,6 +28,8 @@ export class Records {
   reading = null
   /** The ids that the topic's name has had, the latest last. The node's picture and its answers don't change at the same time. */
   topicIds = []
+  /** What marks the history's entry for the shown list, once a record is opened. Back then only closes the record. */
+  listId = null
   form = new RecordForm(() => this.show(this.parameters))
   follow = make("a", { className: "action follow" })
   status = make("span", { role: "status" })
@@ -44,6 +49,9 @@ export class Records {
 
   /** Read what the URL names. */
   show(given) {
+    if (this.rows.hasOpenRow && history.state?.listId === this.listId) return this.rows.closeAll()
+
+    this.listId = Math.random()
     const parameters = { ...given, find: given.find?.trim() }, { follow } = parameters
     const query = { topic: this.topic, decode: 1, ...pick(parameters, "partition", "find", "in") }
     const goesOn = Boolean(this.page) && JSON.stringify(query) === JSON.stringify(this.query)
@@ -51,7 +59,7 @@ export class Records {
     this.isPaused = goesOn && this.parameters.follow && parameters.before === this.page.after
 
     const start = follow ? {} : pick(parameters, "before", "after", "offset", "time", "from")
-    Object.assign(this, { parameters, query, start, passed: 0, isRecreated: false, missing: null, isLinkPending: Boolean(parameters.open && start.offset) })
+    Object.assign(this, { parameters, query, start, passed: 0, whyRestarted: null, missing: null, isLinkPending: Boolean(parameters.open && start.offset) })
     this.form.show(parameters)
     if (this.isPaused || resumes) {
       this.reading = this.seenState = null
@@ -93,12 +101,23 @@ export class Records {
 
   /** Start again if the name now belongs to another topic. The old one's offsets mean nothing in it. */
   #noticeTopic(id) {
-    if (this.topicIds.includes(id) || this.topicIds.push(id) === 1) return
+    if (!this.topicIds.includes(id) && this.topicIds.push(id) > 1) this.#restart(RECREATED)
+  }
 
-    history.replaceState(history.state, "", changed({ ...NOWHERE, ...pick(this.parameters, "follow", "from") }, this.parameters))
+  /** Whether the URL's partition, or an offset of its cursor, is beyond the topic's partitions. */
+  get #namesMissingPartition() {
+    const { partition = "0", before, after } = this.parameters
+    const lastInCursor = this.#firstPartition + (before ?? after ?? "").split(".").length - 1
+    return Math.max(Number(partition.split("-").at(-1)), lastInCursor) >= cluster.topics.get(this.topic)?.partitions
+  }
+
+  /** Forget the place in the topic, and the choice of partitions unless they exist. A search stays. */
+  #restart(why) {
+    const kept = pick(this.parameters, "follow", "from", ...this.#namesMissingPartition ? [] : ["partition"])
+    history.replaceState(history.state, "", changed({ ...NOWHERE, partition: "", ...kept }, this.parameters))
     this.page = null
     this.show(route().parameters)
-    this.isRecreated = true
+    this.whyRestarted = why
   }
 
   /** Read again if what is shown may no longer be true. A full page and a search stay as they are, unless they are followed. */
@@ -134,6 +153,7 @@ export class Records {
   async #ask(reading, parameters) {
     const state = this.#state, { answer, refusal, status } = await ask("browse", { ...this.query, ...parameters })
     if (answer && reading === this.reading) this.#noticeTopic(answer.topicId)
+    if (status === 400 && reading === this.reading && this.#namesMissingPartition) this.#restart(this.whyRestarted ?? NO_PARTITION)
     if (reading !== this.reading || (reading.isQuiet && this.rows.hasOpenRow)) return null
     if (answer && answer.topicId !== this.topicIds.at(-1)) return null
 
@@ -201,9 +221,15 @@ export class Records {
     if (isFound) first.opener.focus({ preventScroll: true })
   }
 
-  /** While a record is open, the address bar has its link. */
+  /** While a record is open, the address bar has its link. A list's records share one entry in the history, after the list's. */
   #nameOpenRecord() {
-    history.replaceState(history.state, "", this.rows.lastOpened?.link ?? changed({ open: "", topicId: "" }, this.parameters))
+    const link = this.rows.lastOpened?.link
+    if (link && !this.parameters.open && !history.state?.isForRecords) {
+      history.replaceState({ ...history.state, listId: this.listId }, "")
+      history.pushState({ isForRecords: true }, "", link)
+    } else {
+      history.replaceState(history.state, "", link ?? changed({ open: "", topicId: "" }, this.parameters))
+    }
     this.#drawStatus()
   }
 
@@ -248,7 +274,7 @@ export class Records {
   #drawNotes() {
     const isHeld = cluster.transactions.some(each => each.heldBack && each.topics.includes(this.topic))
     fill(this.notes,
-      this.isRecreated ? note("warn", "This topic was deleted and created again. These are the records of the new one.") : null,
+      this.whyRestarted ? note("warn", this.whyRestarted) : null,
       this.missing ? note("warn", this.missing) : null,
       this.refusal ? make("p", { className: "bad", role: "alert" }, this.refusal.text) : null,
       ...(this.page?.problems ?? []).map(text => note("warn", text)),

@@ -1,5 +1,5 @@
 // How a record's bytes are shown: as text, as formatted JSON, or as binary. Each is `{ size, isCut }` with `text` or `hex`, or null.
-// One that names a schema also has `decoded`: `{ schema, type, text, isCut }`.
+// One that names a schema also has `decoded`: `{ schema, type, text, isCut }`, with `misfit` if it breaks that schema.
 
 import { boundary, copier, make, plural, quiet, size } from "./elements.js"
 
@@ -50,7 +50,10 @@ function marked(text, find) {
 /** One line for a table. */
 export function inLine(data, find, ifNull = "null") {
   if (data === null) return [tag(ifNull)]
-  if (data.decoded) return [tag(FORMATS.get(data.decoded.type)), " ", ...inLine({ ...data.decoded, size: data.size || 1 }, find)]
+  if (data.decoded) {
+    const label = data.decoded.misfit ? tag("breaks its schema", "warn") : tag(FORMATS.get(data.decoded.type))
+    return [label, " ", ...inLine({ ...data.decoded, size: data.size || 1 }, find)]
+  }
   if (!data.size) return [tag("empty")]
   if (data.hex !== undefined) return [tag(`binary, ${size(data.size)}`), " ", data.hex.slice(0, 2 * LINE_BYTES).match(/../g).join(" "), data.size > LINE_BYTES ? " …" : ""]
   const text = data.text.replace(/\s*[\n\r]\s*/g, " "), match = finder(text, find)(0)
@@ -95,10 +98,11 @@ function dump(hex) {
 }
 
 /** The JSON, and the bytes on request. */
-function decodedInFull({ decoded: { schema, type, text, isCut }, ...stored }, find) {
+function decodedInFull({ decoded: { schema, type, text, isCut, misfit }, ...stored }, find) {
   const tokens = isCut ? null : jsonTokens(text), block = tokens ? formatted(tokens, find) : make("pre", {}, ...marked(text, find))
   block.tabIndex = 0
-  return [make("p", {}, quiet(`${FORMATS.get(type)}, schema ${schema}${isCut ? ", of which this is the beginning" : ""}`), isCut ? null : copier(text, block)), block,
+  return [make("p", {}, quiet(`${FORMATS.get(type)}, schema ${schema}${isCut ? ", of which this is the beginning" : ""}`), isCut ? null : copier(text, block)),
+    misfit ? make("p", { className: "warn" }, "It breaks this schema: ", ...visible(misfit)) : null, block,
     make("details", {}, make("summary", {}, "As stored"), ...inFull(stored, find))]
 }
 

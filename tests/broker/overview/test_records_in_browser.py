@@ -1,5 +1,6 @@
 """A topic's records in a real browser, while they arrive, go, or can't be decoded."""
 
+import json
 import os
 import re
 import signal
@@ -7,6 +8,7 @@ import time
 
 import pytest
 from support.external.browser import CHROMIUM, browser_page, see
+from support.external.planned_registry import planned_registry
 from support.processes.broker_process import free_address
 from support.processes.clusters import cluster
 from support.waiting import eventually
@@ -14,6 +16,7 @@ from support.wire.raw_client import RawClient
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.schemas.framing import frame
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium")]
 
@@ -24,6 +27,16 @@ IS_ON_SCREEN = "element => (({ top, bottom }) => top >= 0 && bottom <= innerHeig
 def node(tmp_path):
     with cluster(tmp_path / "cluster", 1) as nodes:
         yield nodes.nodes[1]
+
+
+@pytest.fixture
+def node_with_prices(tmp_path):
+    """Its registry has a JSON Schema with the id 1."""
+    schema = {"type": "object", "properties": {"price": {"type": "number"}}}
+    with planned_registry() as registry:
+        registry.by_path["/schemas/ids/1"] = 200, {"schemaType": "JSON", "schema": json.dumps(schema)}
+        with cluster(tmp_path / "cluster", 1, settings={"schema.registry.url": registry.url}) as nodes:
+            yield nodes.nodes[1]
 
 
 @pytest.fixture
@@ -153,6 +166,105 @@ def test_the_address_names_the_open_record_and_leads_to_it_or_says_that_it_is_go
 
     open_link(link.replace("offset=5", "offset=50"))
     see(page, "#records .notes", "There is no record at offset 50 of partition 3 yet.")
+
+
+def test_back_leads_from_an_open_match_to_the_matches(node, page):
+    send(node, ["order 1", "refund", "order 2"])
+    page.goto(everything := f"http://{node.http}/#/topics/t")
+    search(page, "order")
+    see(page, ".status", "2 matches")
+    matches = page.url
+
+    for offsets in ([0], [0, 2]):
+        for offset in offsets:
+            opener(page, offset).click()
+        page.go_back()
+        page.locator(".details").first.wait_for(state="detached")
+        assert (page.url, page.input_value("[name=find]"), shown(page)) == (matches, "order", ["order 2", "order 1"])
+
+    opener(page, 0).click()
+    page.get_by_role("link", name="Link to this record").click()
+    see(page, ".record", "refund")
+    page.go_back()
+    see(page, ".status", "2 matches")
+
+    page.go_back()
+    see(page, ".record", "refund")
+    assert page.url == everything
+
+
+def test_a_late_record_with_an_old_timestamp_hides_no_partition(node, admin, page):
+    admin.create_topic("t", partitions=2)
+    began_ms = int(time.time() * 1000) - 400
+    with Producer(node.bootstrap) as producer:
+        for number in range(400):
+            producer.send("t", f"order {number}", partition=number % 2, timestamp_ms=began_ms + number)
+    send(node, ["late"], partition=1, ahead_s=-3600)
+
+    page.goto(f"http://{node.http}/#/topics/t")
+    see(page, ".status", "50 records")
+    assert shown(page) == ["late", *numbered("order", 400)[:-50:-1]]
+
+
+def test_a_json_schema_record_is_shown_and_copied_with_its_stored_digits(node_with_prices, page):
+    stored = '{"price":19.90,"total":12345678901234567.89,"rate":1E3}'
+    send(node_with_prices, [frame(1, stored.encode())])
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    page.goto(f"http://{node_with_prices.http}/#/topics/t")
+    opener(page, 0).click()
+
+    assert page.locator(".details .literal").all_inner_texts() == ["19.90", "12345678901234567.89", "1E3"]
+    assert shown(page) == [f"JSON Schema {stored}"]
+    page.locator(".details").get_by_role("button", name="Copy").first.click()
+    eventually(lambda: page.evaluate("navigator.clipboard.readText()") == stored)
+
+
+@pytest.mark.parametrize(("stored", "why"), [('{"price":"<b>free</b>"}', "price"), ('{"price":', "not valid JSON")])
+def test_a_json_record_that_breaks_its_schema_is_shown_as_text_with_the_reason(node_with_prices, page, stored, why):
+    send(node_with_prices, [frame(1, stored.encode())])
+    page.goto(f"http://{node_with_prices.http}/#/topics/t")
+    opener(page, 0).click()
+
+    assert shown(page) == [f"breaks its schema {stored}"]
+    assert why in page.inner_text(".details .warn")
+    assert re.sub(r"\s", "", page.locator(".details pre").first.inner_text()) == stored
+
+
+@pytest.mark.parametrize("query", ["partition=3", "partition=3&follow=1", "before=0.0.0.1"])
+def test_a_topic_that_is_created_again_with_fewer_partitions_shows_its_records(node, admin, page, query):
+    admin.create_topic("t", partitions=4)
+    send(node, ["old order"], partition=3)
+    page.goto(link := f"http://{node.http}/#/topics/t?{query}")
+    see(page, ".record", "old order")
+
+    admin.delete_topic("t")
+    admin.create_topic("t", partitions=2)
+    send(node, ["new order"], partition=1)
+    eventually(lambda: shown(page) == ["new order"])
+    see(page, "#records .notes", "deleted and created again")
+
+    page.goto("about:blank")
+    page.goto(link)
+    eventually(lambda: shown(page) == ["new order"])
+    see(page, "#records .notes", "The link names a partition that this topic doesn't have")
+    assert page.locator("#records .bad").count() == 0
+
+
+def test_one_line_says_why_no_partition_can_be_read_while_two_of_three_nodes_are_down(tmp_path, page):
+    with cluster(tmp_path / "cluster", 3) as nodes:
+        node = nodes.nodes[1]
+        with Admin(node.bootstrap) as admin:
+            admin.create_topic("t", partitions=6, replication_factor=3)
+        send(node, ["order"])
+        for node_id in (2, 3):
+            nodes.nodes[node_id].kill()
+
+        page.goto(f"http://{node.http}/#/topics/t")
+        see(page, "#records .notes", "can't be read")
+        (note,) = page.locator("#records .notes p").all_inner_texts()
+        assert re.fullmatch(r"Partitions [0-9, ]+ can't be read: no leader answers\.", note)
+        see(page, "#producers", re.compile("doesn't answer|nodes that answer"))
+        assert "advertised" not in page.inner_text("main")
 
 
 def test_a_search_ignores_spaces_around_its_text(node, page):

@@ -114,6 +114,19 @@ async def test_a_page_begins_at_an_offset_or_a_time_and_merges_partitions_by_tim
         assert texts(await browse(node, partition=1, offset=0)) == ["117", "119"]
 
 
+@pytest.mark.parametrize("partitions", [2, 20])
+async def test_an_odd_timestamp_keeps_no_partition_off_the_newest_page(tmp_path: Path, partitions: int) -> None:
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", partitions, retention_ms="-1")
+        ahead_ms = node.services.clock.now_ms() + 1_800_000
+        times = {0: [ahead_ms, 9002, 9004], 1: [9003, 9005, 1]}
+        for partition in range(partitions):
+            stamped = [(time, None, b"%d" % time, ()) for time in times.get(partition, [5000])]
+            await put_whole_records(wire, stamped, partition)
+
+        assert texts(await browse(node, limit=4)) == ["9003", "9004", "9005", "1"]
+
+
 async def test_following_takes_the_last_new_records_of_all_partitions_and_counts_the_rest(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", 3, retention_ms="-1")
@@ -226,7 +239,8 @@ async def test_a_partition_without_a_leader_keeps_its_place_in_the_cursor(tmp_pa
         await nodes[2].stop()
         await until(lambda: not nodes[0].image.is_live(3))
         page = await browse(nodes[0], after="0.0.0")
-        assert (texts(page), page["problems"]) == (["record"], [f"Partition {led[3]} can't be read: it has no leader."])
+        assert texts(page) == ["record"]
+        assert page["problems"] == [f"Partition {led[3]} can't be read: no leader answers."]
         for cursor in ("before", "since"):
             assert (await browse(nodes[0], {cursor: "7.7.7"}))["after"].split(".")[led[3]] == "7"
 

@@ -102,6 +102,18 @@ async def test_data_that_only_begins_with_byte_0_stays_as_it_is_and_costs_few_re
     assert len(outside.asked) <= 1 + record_schemas.MAX_MISSES
 
 
+async def test_json_stays_as_it_was_stored_and_a_number_that_begins_like_it_stays_binary(tmp_path, outside):
+    outside.by_path["/schemas/ids/2"] = 200, {"schemaType": "JSON", "schema": '{"type": "object"}'}
+    async with running_node(tmp_path, schema_registry_url=outside.url) as node:
+        values = frame(2, b'\xef\xbb\xbf{"price":19.90}'), frame(2, b"[19.90]"), (2 << 24).to_bytes(8)
+        await send_values(node.bootstrap_servers, "t", *values)
+
+        page = await browse(node)
+        assert decoded(page) == ['{"price":19.90}', "[19.90]", None]
+        assert ["misfit" in each["value"]["decoded"] for each in page["records"][:2]] == [False, True]
+        assert len((await browse(node, "find=19.90"))["records"]) == 2
+
+
 async def test_without_a_working_registry_the_records_stay_as_they_are(tmp_path):
     async with running_node(tmp_path) as node:
         await send_values(node.bootstrap_servers, "t", frame(1, TEA))
