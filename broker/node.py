@@ -39,6 +39,7 @@ from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.monitoring.monitoring import Monitoring
 from walrusmq.broker.node_parts import ServingCallbacks
+from walrusmq.broker.object_store.bucket import Bucket
 from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import NewRoute
@@ -58,7 +59,6 @@ from walrusmq.segments.restarts.verdict import FolderVerdict
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.object_store.bucket import Bucket
 
 logger = logging.getLogger("walrusmq.node")
 

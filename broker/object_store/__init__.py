@@ -1,4 +1,4 @@
-"""Tiered storage: keeps sealed segments in an object store. Only a node with ``remote.storage.url`` loads this.
+"""Tiered storage: keeps sealed segments in an object store. Only a node with ``remote.storage.url`` builds this.
 
 ``assembly`` builds it all. A part that reacts to metadata commands does so in its method `follow`.
 

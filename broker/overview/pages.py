@@ -37,6 +37,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import GroupOutlook
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, ReportedWarning
 from walrusmq.runtime.network.address import is_loopback
+from walrusmq.runtime.timing.time_slicer import preferred
 from walrusmq.runtime.work.background import import_in_thread
 from walrusmq.runtime.work.tasks import SharedWork
 
@@ -192,12 +193,13 @@ class OverviewPages:
         return await self._lag.measure(self._scraped)
 
     async def _kafka_metrics(self, access: Access) -> HttpResponse:
-        lags = await self._scrapes.outcome(Lag, self._measure)
         node = self._node
-        metrics = KafkaMetrics(
-            node.me.cluster_id, self._image, self._scraped, lags, node.settings, node.led.log_config, access
-        )
-        return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
+        with preferred():
+            lags = await self._scrapes.outcome(Lag, self._measure)
+            metrics = KafkaMetrics(
+                node.me.cluster_id, self._image, self._scraped, lags, node.settings, node.led.log_config, access
+            )
+            return HttpResponse(200, await metrics.render(node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
         is_local = may_read(request) and is_own_name(request.host, self._image)  # a proxy needn't add a header
