@@ -25,7 +25,7 @@ $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic t --command-
 >>> properties(group_protocol="consumer", enable_auto_commit="false", auto_commit_interval_ms=5); watch("OffsetCommit")
 $ kafka-console-consumer --bootstrap-server 127.0.0.1:19091 --topic t --command-config p --group h --timeout-ms 0
 ! walrusmq kafka-console-consumer: these properties have no effect here: auto.commit.interval.ms
-~ Consumer('t', auto_offset_reset='latest', client_id='console-consumer', enable_auto_commit=False, group='h', group_instance_id=None, group_protocol='consumer', isolation_level='read_uncommitted', rack=None, request_timeout_ms=30000, unreachable_timeout_ms=None)
+~ Consumer('t', auto_offset_reset=datetime.datetime(9999, 1, 1, 0, 0, tzinfo=datetime.timezone.utc), client_id='console-consumer', enable_auto_commit=False, group='h', group_instance_id=None, group_protocol='consumer', isolation_level='read_uncommitted', rack=None, request_timeout_ms=30000, unreachable_timeout_ms=None)
 ! walrusmq kafka-console-consumer: no record has arrived within --timeout-ms [org.apache.kafka.common.errors.TimeoutException]
 ! Processed a total of 0 messages
 ~ no OffsetCommit request was hit

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import math
 import random
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.cli.consume.record_output import Printer, is_terminal
@@ -66,6 +67,8 @@ SESSION_TIMEOUT_MS = 45_000
 MAX_NAME_BYTES = 32_767
 """The longest string that a request can hold."""
 MAX_POLL_RECORDS = 500
+AFTER_ALL_RECORDS = datetime(9999, 1, 1, tzinfo=UTC)
+"""Like "latest", but the library doesn't commit where the group begins. A mere look mustn't decide that."""
 POLL_S = 0.25
 """How often a waiting consumer checks whether it should commit, or has lost the reader of its output."""
 
@@ -131,6 +134,8 @@ class ConsoleRun:
         self._commit_interval_s = (COMMIT_INTERVAL_MS if interval_ms is None else interval_ms) / 1000
         if group is not None:
             self._settings |= _read_group_settings(properties) | {"group": group, "enable_auto_commit": False}
+        if group is not None and not commits and self._settings["auto_offset_reset"] == "latest":
+            self._settings["auto_offset_reset"] = AFTER_ALL_RECORDS
         properties.report_rest()
 
         self.committing_group = group if commits else None
