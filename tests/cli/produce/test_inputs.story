@@ -57,7 +57,7 @@ $ produce t -n -i f.csv --json --missing-value empty
 ! walrusmq produce: --content-only, --repartition and --missing-value are for a dump: add --json and --input (see `walrusmq produce --help`)
 = exit 2
 $ produce t -n --json --schema s
-! walrusmq produce: --schema reads JSON values, and --json reads dumps: leave --json out (see `walrusmq produce --help`)
+! walrusmq produce: --schema reads JSON values, and --json reads dumps, which name their schemas: choose one (see `walrusmq produce --help`)
 = exit 2
 $ produce t -n a --message m
 ! walrusmq produce: --message and the registry's options need --schema SUBJECT (see `walrusmq produce --help`)

@@ -134,6 +134,44 @@ def test_records_go_from_confluents_serializers_to_consume_and_back_from_produce
     assert json.loads(run("consume orders --share-group g --from-beginning")[1]) == ORDER
 
 
+@pytest.mark.parametrize("kind", TEXTS)
+@pytest.mark.parametrize("has_id_in_header", [False, True])
+def test_an_edited_dump_is_encoded_with_each_records_own_schema(run, walrus, kind, has_id_in_header):
+    with Confluent(walrus.schema_registry_url, kind, "orders") as confluent:
+        stored = confluent.write(ORDER)
+        id_bytes = (6 if kind == "PROTOBUF" else 5) if has_id_in_header else 0
+        headers = [("trace", b"7"), *[("__value_schema_id", stored[:id_bytes])] * has_id_in_header]
+        walrus.send("orders", stored[id_bytes:], key=stored, headers=headers)
+        walrus.send("orders", "no schema")
+        dump = run("consume orders --json --decode")[1]
+        assert run("produce same --json", dump)[0] == 0
+        assert [record[4:] for record in walrus.records("same")] == [record[4:] for record in walrus.records("orders")]
+
+        letter = json.loads(dump.splitlines()[0])
+        letter["value_decoded"]["count"] = []
+        code, _, err = run("produce corrected --json", json.dumps(letter))
+        assert (code, "line 1" in err, "count" in err, "Nothing was sent" in err) == (1, True, True, True)
+
+        letter["value_decoded"]["count"] = 7
+        assert (
+            run(f"produce corrected --json --schema-registry {walrus.schema_registry_url}", json.dumps(letter))[0] == 0
+        )
+        (record,) = walrus.records("corrected")
+        assert (record.key, list(record.headers)) == (stored, headers)
+        assert confluent.read(stored[:id_bytes] + record.value) == {**ORDER, "count": 7}
+
+
+def test_an_edited_protobuf_record_stays_the_same_kind_of_message(run, walrus):
+    save("o.proto", 'syntax = "proto3"; message Paid { int32 id = 1; } message Shipped { int32 id = 1; }')
+    run("schemas register o.proto --subject orders-value")
+    run("produce orders --schema orders-value --message Shipped", '{"id": 1}')
+
+    dump = run("consume orders --json --decode")[1]
+    assert run("produce orders --json", dump.replace('{"id": 1}', '{"id": 2}'))[0] == 0
+    original, edited = walrus.records("orders")
+    assert edited.value == original.value[:-1] + b"\2"
+
+
 def test_a_record_that_merely_begins_with_byte_0_is_printed_as_it_is(run, walrus):
     save("o.avsc", '"int"')
     run("schemas register o.avsc")

@@ -12,6 +12,7 @@ from walrusmq.cli.consume.record_lines import unescaped
 from walrusmq.cli.parsing.commands import Failed, command, rare_option, show_result, tell
 from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.cli.parsing.paths import ExpandedFile
+from walrusmq.cli.produce.corrections import Corrections
 from walrusmq.cli.produce.csv_options import csv_options, refuse_unused
 from walrusmq.cli.produce.deliveries import sending
 from walrusmq.cli.produce.loads import QUESTION, Load, send_loads
@@ -176,7 +177,7 @@ async def produce(
 
     Values come from the arguments, from --input, or from standard input. The input may have lines, JSON values, a JSON
     array, or CSV rows, which become JSON objects. With --json, it is a dump from `consume --json`, kcat, rpk, Kafka UI
-    or Redpanda Console.
+    or Redpanda Console. To correct a record that has a schema, edit its `value_decoded` in `consume --json --decode`.
     """
     from walrusmq.client import Admin, Producer
     from walrusmq.protocol.records.compression import CodecMissing
@@ -187,7 +188,7 @@ async def produce(
         raise click.UsageError("give either --yes or --fail-on-warning")
     if repartition and partition is not None:
         raise click.UsageError("give either --repartition or --partition")
-    if schema is None and (message is not None or has_registry_options()):
+    if schema is None and (message is not None or (has_registry_options() and not as_json)):
         raise click.UsageError("--message and the registry's options need --schema SUBJECT")
 
     if as_json and schema is None and not key_separator and (dump := open_named_dump(values, files)):
@@ -217,6 +218,8 @@ async def produce(
         _check_format(syntax, has_input=has_input, has_key=key is not None)
         refuse_unused(for_csv, is_csv=syntax.format == "csv", has_schema=schema is not None)
         _check_dump_options(syntax, repartition=repartition, has_schema=schema is not None)
+        if syntax.as_json:
+            syntax = syntax._replace(corrections=Corrections(bootstrap))
         if has_input:
             loads.append(Load(file, syntax, name=str(file.name) if file and len(inputs) > 1 else ""))
 
@@ -286,7 +289,9 @@ def _check_dump_options(syntax: Syntax, *, repartition: bool, has_schema: bool) 
             "--content-only, --repartition and --missing-value are for a dump: add --json and --input"
         )
     if has_schema and syntax.as_json:
-        raise click.UsageError("--schema reads JSON values, and --json reads dumps: leave --json out")
+        raise click.UsageError(
+            "--schema reads JSON values, and --json reads dumps, which name their schemas: choose one"
+        )
 
 
 def _encoded(number: int, sent: InputRecord, encode: Callable[[bytes], bytes]) -> InputRecord:

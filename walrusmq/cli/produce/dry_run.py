@@ -70,7 +70,8 @@ class DryRun:
         source = await load.open(self._notices.show)
         reader = RecordReader(syntax._replace(encode=syntax.encode and check), load.named(self._notices.show))
         async for steps in source.parse(reader):
-            for step in steps:
+            for parsed in steps:
+                step = await syntax.corrected(reader.unit, parsed)
                 warn_of_overruled_options(step, self._defaults, self._notices)
                 if self._count < SHOWN_RECORDS:
                     for number, sent in step.records():

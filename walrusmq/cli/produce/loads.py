@@ -84,8 +84,9 @@ class Load:
             deliveries.check()
 
             progress = source.progress()
-            for step in steps:
+            for parsed in steps:
                 deliveries.unit = reader.unit
+                step = await self.syntax.corrected(reader.unit, parsed)
                 if not self.is_checked:
                     target.foresee(step)
                     await target.compare(has_seen_all=False)

@@ -30,7 +30,9 @@ SECONDS = range(10**9, 10**10)
 """Timestamps from 2001 to 2286 in seconds. As ms, they would be in early 1970."""
 
 PLACE = frozenset({"topic", "partition", "offset"})
-OUR_FIELDS = PLACE | {"timestamp", "key", "key" + BASE64, "value", "value" + BASE64, "headers"}
+DECODED = "_decoded"
+DECODED_FIELDS = frozenset({"key" + DECODED, "value" + DECODED})
+OUR_FIELDS = PLACE | DECODED_FIELDS | {"timestamp", "key", "key" + BASE64, "value", "value" + BASE64, "headers"}
 KCAT_FIELDS = PLACE | {"tstype", "ts", "broker", "key", "payload", "headers"}
 KAF_FIELDS = frozenset({"partition", "offset", "timestamp", "key", "payload"})
 HEADER_FIELDS = frozenset({"name", "name" + BASE64, "key", "value", "value" + BASE64})
@@ -80,6 +82,16 @@ class InputRecord(NamedTuple):
     timestamp_ms: int | None = None
 
 
+class Decoded(bytes):
+    """A stored key or value, beside which the dump has its content as JSON. See ``corrections``."""
+
+    text: str
+
+
+class _AsWritten(str):
+    """The JSON text of a decoded field."""
+
+
 class BadRecord(ValueError):
     """The text isn't a record. The message continues a sentence that begins with "line 7"."""
 
@@ -100,6 +112,7 @@ class _Layout(NamedTuple):
     is_foreign: bool
     """Whether another tool has written it."""
     has_value: bool
+    is_decoded: bool = False
 
 
 _OF_EXPORTS = _Layout(is_kcats=False, is_rpks=False, is_foreign=True, has_value=True)
@@ -245,7 +258,8 @@ class DumpReader:
             self._check_unknown(fields, known)
 
         has_value = is_kcats or "value" in fields or "value" + BASE64 in fields
-        return _Layout(is_kcats, is_rpks, is_foreign=is_kcats or is_rpks, has_value=has_value)
+        is_decoded = not DECODED_FIELDS.isdisjoint(fields)
+        return _Layout(is_kcats, is_rpks, is_foreign=is_kcats or is_rpks, has_value=has_value, is_decoded=is_decoded)
 
     def _convert(self, layout: _Layout, records: Sequence[Fields]) -> Columns:
         errors = "surrogateescape" if layout.is_kcats else "strict"
@@ -260,7 +274,11 @@ class DumpReader:
         )
         headers = [() if each.get("headers") is None else tuple(_headers(each["headers"], errors)) for each in records]
         partitions = nothing if self._content_only else _numbers(records, "partition", MAX_PARTITION)
-        return _bytes_of_all(records, "key", errors), values, headers, partitions, timestamps_ms
+        keys = _bytes_of_all(records, "key", errors)
+        if layout.is_decoded:
+            keys = [_with_decoded(key, fields, "key") for key, fields in zip(keys, records, strict=True)]
+            values = [_with_decoded(value, fields, "value") for value, fields in zip(values, records, strict=True)]
+        return keys, values, headers, partitions, timestamps_ms
 
     def _check_losses(self, layout: _Layout, text: str) -> None:
         # rpk's JSON encoder writes this escape only in place of bytes that aren't UTF-8. It writes a real U+FFFD
@@ -365,6 +383,8 @@ def _as_written(text: str) -> Fields:
     for name, content in fields.items():
         if name in NUMBERS:
             fields[name] = int(content) if _NUMBER.fullmatch(content) else _leaf(content)
+        elif name in DECODED_FIELDS:
+            fields[name] = _AsWritten(content)
         elif name == "headers" and content.startswith("{"):
             fields[name] = {key: _header_as_written(values, "[") for key, values in fields_of(content).items()}
         elif name == "headers" and content.startswith("["):
@@ -443,6 +463,19 @@ def _bytes_of_all(records: Sequence[Fields], name: str, errors: str) -> list[byt
         ]
     except UnicodeEncodeError:
         raise BadRecord(undecodable()) from None
+
+
+def _with_decoded(stored: bytes | None, fields: Fields, name: str) -> bytes | None:
+    if name + DECODED not in fields:
+        return stored
+    if not isinstance(text := fields[name + DECODED], _AsWritten):
+        raise _NeedsText
+    if stored is None:
+        raise BadRecord(f'has a "{name}{DECODED}", but no "{name}" that names its schema')
+
+    decoded = Decoded(stored)
+    decoded.text = text
+    return decoded
 
 
 def _bytes(fields: Fields, name: str, errors: str) -> bytes | None:

@@ -132,7 +132,7 @@ class Input:
             nonlocal records
             progress = self.progress()
             for step in reader.steps(chunk):
-                measure(reader.unit, step)
+                measure(reader.unit, await syntax.corrected(reader.unit, step))
 
                 records += len(step.numbers)
                 BAR.show(f"checking: {records:,} records", *progress)

@@ -199,6 +199,11 @@ class ProtobufSchema(Schema):
             "after a map. A SchemaDeserializer reads the first with count_map_entries=True, and the second with False"
         )
 
+    def message_in(self, data: bytes) -> str:
+        """The full name of the message that `decode` reads."""
+        (kind, *_), _ = self._possible_classes(data)
+        return str(kind.DESCRIPTOR.full_name)
+
     def holds_only_dicts(self) -> bool:
         return self._file.package != "google.protobuf"  # A Timestamp, for example, is text.
 
