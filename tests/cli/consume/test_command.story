@@ -375,5 +375,5 @@ $ consume t
 $ consume t -g pair -f
 | a
 | b
-~ 3 s: OffsetCommit [2]
+~ 5 s: OffsetCommit [2]
 = after 5 s

@@ -6,7 +6,9 @@ import select
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import Producer
@@ -20,6 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.laptop]
 RECORDS = 3000
 LINE_BYTES = 100
 """Together, several times what a pipe holds."""
+JOBS, JOB_S = 120, 0.2
 COMMIT_OFTEN = "import walrusmq.cli.consume.command as c; c.COMMIT_INTERVAL_S = 0; c.CHECK_INTERVAL_S = 0.02"
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full, or a pipe that tells its writer")
 
@@ -104,7 +107,7 @@ def test_records_that_head_drops_are_not_committed(broker: Broker, group: str, w
 def test_a_signal_stops_a_blocked_command_and_commits_what_was_read(broker: Broker, group: str, stop) -> None:
     quick = "import walrusmq.cli.consume.record_output as o; o.BRIEF_WAIT_S = 0.05"
     with running(broker, "consume", "many", "-g", group, before=quick) as process:
-        assert len(process.stdout.read(3 * LINE_BYTES + 1)) == 3 * LINE_BYTES + 1
+        assert [len(process.stdout.read(size)) for size in (LINE_BYTES,) * 3 + (1,)] == [LINE_BYTES] * 3 + [1]
         process.send_signal(stop)
         assert process.wait(PROCESS_PATIENCE_S) == 128 + stop
 
@@ -131,6 +134,50 @@ def test_after_a_rebalance_the_next_member_continues_after_the_printed_records(b
         process.terminate()
         assert process.communicate(timeout=PROCESS_PATIENCE_S) == (b"", b"")
         assert process.returncode == 0
+
+
+def work(process: subprocess.Popen, done: list[bytes]) -> None:
+    """Read as a shell's ``while read`` does, with jobs that take a while."""
+    for line in process.stdout:
+        done.append(line)
+        time.sleep(JOB_S)
+
+
+@linux_only
+@pytest.mark.parametrize("flag", ["--group", "--share-group"])
+def test_two_shell_workers_share_the_jobs_and_run_each_once(flag: str) -> None:
+    """The second joins while the first has lines in its pipe. All jobs together take much longer than a lock."""
+    locks = {"group.share.record.lock.duration.ms": 2000, "group.share.min.record.lock.duration.ms": 1000}
+    with Broker(**locks) as broker, ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        broker.create_topic("jobs", partitions=2)
+        jobs = [b"%d\n" % number for number in range(JOBS)]
+        for number, job in enumerate(jobs):
+            broker.send("jobs", job.strip(), partition=number % 2)
+
+        workers = []
+        for _ in range(2):
+            process, done = stack.enter_context(running(broker, "consume", "jobs", flag, "g", "--follow")), []
+            workers.append((process, done, pool.submit(work, process, done)))
+            broker.wait_for(lambda done=done: done, timeout=PROCESS_PATIENCE_S)
+        broker.wait_for(lambda: broker.lag("g") == 0, timeout=PROCESS_PATIENCE_S)
+
+        for process, _, working in workers:
+            process.terminate()
+            working.result(PROCESS_PATIENCE_S)
+            assert (process.wait(PROCESS_PATIENCE_S), process.stderr.read()) == (0, b"")
+        assert sorted(line for _, done, _ in workers for line in done) == sorted(jobs)
+
+
+@linux_only
+@pytest.mark.parametrize("flag", ["--group", "--share-group"])
+@pytest.mark.parametrize("follow", [[], ["--follow"]], ids=["to-the-end", "following"])
+def test_a_worker_that_is_stopped_amid_its_jobs_prints_no_advice_for_programs(broker, flag, follow) -> None:
+    with running(broker, "consume", "many", flag, f"{flag}{follow}", *follow) as process:
+        for _ in range(4):
+            process.stdout.readline()
+        process.terminate()
+        assert process.wait(PROCESS_PATIENCE_S) == (0 if follow else 143)
+        assert process.stderr.read() == b""
 
 
 def test_a_topic_that_is_deleted_halfway_is_no_success(broker: Broker) -> None:

@@ -299,7 +299,11 @@ class Stage:
         async def read() -> None:
             for pause_s, size_bytes in steps:
                 await asyncio.sleep(pause_s)
-                self.screen.add(OUTPUT, pipe.read(size_bytes))
+                taken = b""
+                while len(taken) < size_bytes and (more := pipe.read(size_bytes - len(taken))):
+                    taken += more
+                    await asyncio.sleep(0.02 if len(taken) < size_bytes else 0)  # the command may write on
+                self.screen.add(OUTPUT, taken)
             pipe.close()
 
         self.later(0, read)

@@ -12,6 +12,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.connecting.registries import has_registry_options, needed_registry, registry_options
 from walrusmq.cli.consume.options import ConsumeOptions, Start
+from walrusmq.cli.consume.pipe_pace import PipePace
 from walrusmq.cli.consume.progress import ConsumeProgress
 from walrusmq.cli.consume.record_lines import FIELDS, Line, formatted, json_line, visible
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
@@ -548,7 +549,10 @@ class ConsumeRun:
         self._printer = printer
         self._partitions = partitions
         self._follows = options.follow
+        self._group = options.group
         self._is_in_group = options.group is not None
+        self._pace = PipePace() if options.group is not None and printer.output.is_pipe else None
+        """A group's records stay with this member until the pipe's reader has them, so it takes only a few."""
         self._window = partitions.window
         self._ends: dict[TopicPartition, int] = {}
         """Without --follow: the offset at which reading stops in each partition."""
@@ -595,7 +599,7 @@ class ConsumeRun:
 
     async def _print(self, left: int | None, wanted: RecordFilter | None) -> None:
         most = left if wanted is None and self._window is None else None
-        batches = self._consumer.batches(None if most is None else 1) if self._follows else self._until_end(most)
+        batches = self._forever(most) if self._follows else self._until_end(most)
         progress = ConsumeProgress(self._consumer, self._ends, is_search=wanted is not None)
         async for found in batches:
             records = found if self._window is None else self._window.pick(found)
@@ -604,12 +608,33 @@ class ConsumeRun:
 
             records = records[:left]
             progress.count(read=len(found), printed=len(records))
-            await self._printer.print(records)
+            await self._hand_over(records)
 
             if left is not None:
                 left -= len(records)
                 if left <= 0:
                     return
+
+    async def _hand_over(self, records: list[Record]) -> None:
+        """Print records. A rebalance waits for this, since they count as in progress until the next read."""
+        began_s = clocks.steady_s()
+        await self._printer.print(records)
+        if self._pace is not None and self._group is not None:
+            await self._printer.output.drain(self._group, follows=self._follows)
+            self._pace.note(len(records), clocks.steady_s() - began_s)
+
+    async def _read(self, left: int | None) -> list[Record]:
+        """The next records of one partition, or none after a moment."""
+        most = left if self._pace is None else min(left or self._pace.lines, self._pace.lines)
+        found = await self._consumer.getmany(timeout_ms=CHECK_INTERVAL_S * 1000, max_records=most)
+        (records,) = found.values() or ([],)
+        return records
+
+    async def _forever(self, left: int | None) -> AsyncIterator[list[Record]]:
+        while True:
+            if records := await self._read(left):
+                yield records
+                left = None if left is None else left - len(records)
 
     async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
         """Yield the records up to the end offsets.
@@ -621,10 +646,9 @@ class ConsumeRun:
 
         consumer = self._consumer
         while self._has_more():
-            found = await consumer.getmany(timeout_ms=CHECK_INTERVAL_S * 1000, max_records=left)
-            if not found:
+            if not (records := await self._read(left)):
                 break
-            ((where, records),) = found.items()
+            where = TopicPartition(records[0].topic, records[0].partition)
             if records[-1].offset >= (end := self._ends.get(where, 0)):
                 requested = [record for record in records if record.offset < end]
                 consumer.seek(where, records[len(requested)].offset)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import io
+import math
 import os
 import stat
 import sys
@@ -24,13 +25,14 @@ if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
 
 READER_TIMEOUT_S = 60.0
-"""How long a command that has printed all waits for the output pipe to be read further.
-
-The wait is limited, because the reading program may itself be waiting for our exit.
-"""
+"""How long a command waits for the first read of its output pipe. The reading program may be waiting for our exit."""
+JOB_TIMEOUT_S = 3600.0
+"""How long a reader that has begun may take for one line. A command that follows a topic has neither limit."""
 BRIEF_WAIT_S = 1.0
 """How long a commit waits for the pipe to be emptied, after a signal or an error, or in a rebalance."""
+FIRST_CHECK_S = 0.0002
 READER_CHECK_S = 0.005
+"""The pause between two looks at the pipe doubles from the first value to the second."""
 LEAVING_READER_S = 0.1
 """How long a program such as ``head`` may take to exit after its last read."""
 
@@ -63,8 +65,8 @@ class Output:
 
     @property
     def is_writing(self) -> bool:
-        """Whether a write is waiting for the reader."""
-        return self.written_bytes < self._wanted_bytes
+        """Whether anything is waiting for the reader."""
+        return self.consumed_bytes() < self._wanted_bytes
 
     async def write(self, data: bytes) -> None:
         """Write all of it. If this raises or is cancelled, ``written_bytes`` says how far it got."""
@@ -95,6 +97,7 @@ class Output:
         """Return whether the pipe was emptied in time. Raises BrokenPipeError if its reader exits with data unread."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
+        pause_s = FIRST_CHECK_S
         while True:
             has_left = self._has_reader_left(0)
             if self.consumed_bytes() >= self.written_bytes:
@@ -103,16 +106,19 @@ class Output:
                 raise BrokenPipeError
             if loop.time() >= deadline:
                 return False
-            await asyncio.sleep(READER_CHECK_S)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, READER_CHECK_S)
 
-    async def drain(self, group: str) -> None:
+    async def drain(self, group: str, *, follows: bool = False) -> None:
         """Wait until all is read. Raises Failed if the reader stands still for too long, and BrokenPipeError."""
-        consumed_bytes = self.consumed_bytes()
-        while not await self.wait_for_reader(READER_TIMEOUT_S):
-            if self.consumed_bytes() == consumed_bytes:
-                unread = f"nothing has read the pipe for {READER_TIMEOUT_S:.0f} s"
-                raise Failed(f"{unread}, so group {group} gets the unread records again")
+        while True:
             consumed_bytes = self.consumed_bytes()
+            timeout_s = math.inf if follows else JOB_TIMEOUT_S if consumed_bytes else READER_TIMEOUT_S
+            if await self.wait_for_reader(timeout_s):
+                return
+            if self.consumed_bytes() == consumed_bytes:
+                unread = f"nothing has read the pipe for {timeout_s:,.0f} s"
+                raise Failed(f"{unread}, so group {group} gets the unread records again")
 
     def check_reader(self, timeout_s: float = 0) -> None:
         """Raise BrokenPipeError if a pipe's reader has closed it. Waits up to the timeout for that."""

@@ -4,10 +4,11 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Sequence
-from itertools import chain
+from itertools import accumulate, chain
 from typing import TYPE_CHECKING
 
 from walrusmq.cli import FAILED
+from walrusmq.cli.consume.pipe_pace import PipePace
 from walrusmq.cli.consume.record_lines import Line
 from walrusmq.cli.consume.record_output import LEAVING_READER_S, Output
 from walrusmq.cli.parsing.commands import Failed, report, tell
@@ -16,12 +17,15 @@ from walrusmq.cli.topics.command import existing
 from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.text.shell_commands import command
+from walrusmq.runtime.timing import clocks
 
 if TYPE_CHECKING:
     from walrusmq.client import ShareConsumer, ShareRecord
 
 MAX_RECORDS = 100
-"""How many records are locked at a time. The other workers can't have them meanwhile."""
+"""The most records that are locked at a time. The other workers can't have them meanwhile."""
+RENEW_S = 0.3
+"""How often the lines in the pipe are looked at. It is well below a second, which is the shortest lock."""
 IDLE_TIMEOUT_MS = 500
 """Without --follow, the command ends once the brokers have had nothing for this long."""
 HAS_BEGUN = "--from-beginning only applies to a new share group"
@@ -93,7 +97,7 @@ async def _report_backlog(bootstrap: Servers, topics: Sequence[str], group: str)
 
 
 class Worker:
-    """Prints records, and acknowledges each record once the output's reader has read its line."""
+    """Prints a few records at a time. It accepts each once the output's reader has its line, and renews the others."""
 
     def __init__(self, consumer: ShareConsumer, line: Line, group: str) -> None:
         self._group = group
@@ -103,35 +107,35 @@ class Worker:
         """Whether it has stopped because no more records arrived."""
         self._consumer = consumer
         self._format_line = line
+        self._pace = PipePace()
+        self._needs_reader = False
+        """Whether the reader must stay after a line, to show that it hasn't just dropped it."""
+        self._unread: deque[tuple[ShareRecord, float]] = deque()
+        """Each with the output position at which its line ends."""
         self._accepting: deque[asyncio.Task[None]] = deque()
-        """One task for each printed batch. The group's limit on record locks bounds their number."""
+        """One task for the lines of each look. The group's limit on record locks bounds their number."""
         self._unanswered: dict[int, list[ShareRecord]] = {}
 
     async def run(self, most: int | None, idle_timeout_ms: int | None) -> None:
         """Print up to ``most`` records, and don't acquire more than that."""
+        self._needs_reader = most is None and self.output.is_pipe
         left = most
         try:
             while left != 0:
-                size = min(left or MAX_RECORDS, MAX_RECORDS)
+                size = min(left or MAX_RECORDS, MAX_RECORDS, self._pace.lines if self.output.is_pipe else MAX_RECORDS)
                 records = await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
                 if records is None:
                     self.has_timed_out = True
                     return
 
-                self._unanswered[id(records)] = records
-                await self._print(records)
-                if idle_timeout_ms is None:  # it follows, so no program waits for its exit
-                    await self.output.wait_for_reader(math.inf)
-                else:
-                    await self.output.drain(self._group)
-
-                self._accepting.append(asyncio.create_task(self._accept(records, needs_reader=most is None)))
-                while self._accepting and self._accepting[0].done():
-                    self._accepting.popleft().result()
+                await self._hand_over(records, follows=idle_timeout_ms is None)
                 left = None if left is None else left - len(records)
+        except asyncio.CancelledError:
+            self._accept_read_lines()
+            raise
         finally:
             outcomes = await asyncio.gather(*self._accepting, return_exceptions=True)
-            for record in chain.from_iterable(self._unanswered.values()):
+            for record in chain(*self._unanswered.values(), (record for record, _ in self._unread)):
                 if record.is_held:
                     self._consumer.put_back(record)
 
@@ -139,16 +143,49 @@ class Worker:
                 if outcome is not None:
                     raise outcome
 
-    async def _print(self, records: list[ShareRecord]) -> None:
+    async def _hand_over(self, records: list[ShareRecord], *, follows: bool) -> None:
+        """Print records, and keep them locked until the reader has all their lines."""
+        self._unread += ((record, math.inf) for record in records)
+        began_s = clocks.steady_s()
+        printing = asyncio.create_task(self._print(records, follows=follows))
+        try:
+            while (await asyncio.wait([printing], timeout=RENEW_S))[1]:
+                self._accept_read_lines()
+                for record, _ in self._unread:
+                    self._consumer.renew(record)
+        finally:
+            printing.cancel()
+
+        printing.result()
+        self._pace.note(len(records), clocks.steady_s() - began_s)
+        self._accept_read_lines()
+        while self._accepting and self._accepting[0].done():
+            self._accepting.popleft().result()
+
+    async def _print(self, records: list[ShareRecord], *, follows: bool) -> None:
         if isinstance(self._format_line, DecodingLine):
             await self._format_line.prepare(records)
         try:
-            lines = b"".join(self._format_line(record) + b"\n" for record in records)
+            lines = [self._format_line(record) + b"\n" for record in records]
         except ValueError as error:
             raise Failed(str(error)) from None
-        await self.output.write(lines)
 
-    async def _accept(self, records: list[ShareRecord], *, needs_reader: bool) -> None:
+        _, *ends = accumulate(map(len, lines), initial=self.output.written_bytes)
+        self._unread = deque(zip(records, ends, strict=True))
+        await self.output.write(b"".join(lines))
+        await self.output.drain(self._group, follows=follows)
+
+    def _accept_read_lines(self) -> None:
+        consumed_bytes = self.output.consumed_bytes()
+        records = []
+        while self._unread and self._unread[0][1] <= consumed_bytes:
+            records.append(self._unread.popleft()[0])
+
+        if records:
+            self._unanswered[id(records)] = records
+            self._accepting.append(asyncio.create_task(self._accept(records)))
+
+    async def _accept(self, records: list[ShareRecord]) -> None:
         """Acknowledge printed records.
 
         Raises BrokenPipeError if the reader exits first, because programs such as ``head`` discard some of what they
@@ -156,7 +193,7 @@ class Worker:
         """
         from walrusmq.client import NotAcknowledged
 
-        if needs_reader and self.output.is_pipe:
+        if self._needs_reader:
             await asyncio.sleep(LEAVING_READER_S)
             self.output.check_reader()
         for record in self._unanswered.pop(id(records)):
