@@ -26,7 +26,7 @@ logger = logging.getLogger("walrusmq.groups")
 MAX_GROUPS_BYTES = 512 << 20
 #: Above this part, the memory counts as short, because a single address is refused at one half.
 SHORT_FRACTION = 0.4
-#: Object overhead, excluding strings, measured with Python 3.11.
+#: Object overhead, excluding strings, with a margin over what Python 3.14 takes.
 GROUP_BYTES = 2500
 MEMBER_BYTES = 700
 PENDING_BYTES = 300

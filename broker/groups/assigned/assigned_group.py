@@ -51,7 +51,7 @@ STEPS_PER_ROUND = 30_000
 BYTES_PER_ROUND = 300_000
 #: The delay before retrying a member's removal that couldn't be stored.
 RETRY_MS = 1000
-#: The memory that a consumer group needs beyond that of an empty classic group, measured with Python 3.11.
+#: What a consumer group needs beyond an empty classic group, with a margin over what Python 3.14 takes.
 CONSUMER_GROUP_BYTES = 2000
 
 

@@ -21,7 +21,7 @@ MAX_SUBSCRIBED_TOPICS = 20_000
 #: This leaves room for the ids that the broker generates, which consist of a name and a UUID.
 MAX_MEMBER_ID_LENGTH = MAX_NAME_LENGTH + 100
 
-#: Object overhead, excluding strings, measured with Python 3.11.
+#: Object overhead, excluding strings, with a margin over what Python 3.14 takes.
 CONSUMER_BYTES = 1500
 NAME_BYTES = 170
 HELD_BYTES = 200
