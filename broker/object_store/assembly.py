@@ -145,7 +145,8 @@ class ObjectStore:
         self._tasks.every(lambda: uploads.RECORD_AGAIN_S, self._uploads.record_again, "recording uploads")
         self._tasks.every(self._retention.check_s, self._retention.schedule_all, "applying local retention")
         for kind in KINDS:
-            self._tasks.every(self.sweeper.interval_s, partial(self.sweeper.sweep, [kind]), "sweeping the object store")
+            interval_s = partial(self.sweeper.interval_s, kind)
+            self._tasks.every(interval_s, partial(self.sweeper.sweep, [kind]), "sweeping the object store")
         self.resume()
         self._tasks.every(self.snapshots.check_s, self._uploads.store_due_rewrites, "storing compacted segments")
         self._tasks.every(lambda: RETRY_S, self._repairs.forget_checks, "forgetting the checked objects")

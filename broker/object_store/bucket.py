@@ -52,10 +52,10 @@ REFUSED = r"PermissionDenied|\b403 Forbidden"
 """obstore gives the errors of a listing no type of their own."""
 THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy|Throttl(ing|ed)(Exception)?\b"
 REJECTED = (
-    r"status code: (4(?!08|09|29)[0-9]{2}|507) |redirect without LOCATION|Invalid(Certificate|Message)"
+    r"status code: (4(?!08|09|16|29)[0-9]{2}|507) |redirect without LOCATION|Invalid(Certificate|Message)"
     r"|No space left|Read-only file system|Permission denied|[Qq]uota exceeded"
 )
-"""Any 4xx but a timeout, a conflict and throttling; a wrong region or endpoint; and a full or read-only store."""
+"""Any 4xx but a timeout, a conflict, a short object and throttling; a wrong region; and a full or read-only store."""
 PASSING = "RequestTimeout|BadDigest|ExpiredToken"
 """The codes that S3 sends with the status 400, although a retry may work. AWS's own clients retry them."""
 CONFLICT = r"\b(ConditionalRequestConflict|OperationAborted)\b"

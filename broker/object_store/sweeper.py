@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, ClaimStore, begun_at
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
+from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Rejected, StoreError
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.listings import Listings, unnamed_among
 from walrusmq.broker.object_store.scans import partitions_of
@@ -29,6 +29,8 @@ logger = logging.getLogger("walrusmq.store")
 
 SHORTEST_INTERVAL_S = 0.2
 LONGEST_INTERVAL_S = 900.0
+RETRY_S = 10.0
+"""The pause after a sweep that an outage has ended. Its alert lasts until the next sweep succeeds."""
 REPAIRS_AT_ONCE = 16
 DELETED_AT_ONCE = 20_000
 """How many keys are compared with the metadata and the snapshots together."""
@@ -61,12 +63,15 @@ class Sweeper:
         self._health = health
         self._unnamed_since_s: dict[str, dict[str, dict[str, float]]] = {SEGMENTS: {}, TAILS: {}}
         """By kind, partition and key, so that no single table gets large."""
-        self._failing: set[str] = set()
+        self._failing: dict[str, type[StoreError]] = {}
+        """The kinds whose last sweep has failed, and how."""
         self._deleting = asyncio.Lock()
         self._unprotected = unprotected
 
-    def interval_s(self) -> float:
-        return min(max(self._delay_s / 4, SHORTEST_INTERVAL_S), LONGEST_INTERVAL_S)
+    def interval_s(self, kind: str) -> float:
+        """The pause before the next sweep. A listing costs money, so a lasting fault doesn't shorten it."""
+        may_pass = kind in self._failing and not issubclass(self._failing[kind], Rejected | ObjectMissing)
+        return min(max(self._delay_s / 4, SHORTEST_INTERVAL_S), RETRY_S if may_pass else LONGEST_INTERVAL_S)
 
     @property
     def _delay_s(self) -> float:
@@ -84,12 +89,12 @@ class Sweeper:
                 await self._claim.check()
                 await self._sweep(await self._claim.folder(), kind)
             except StoreError as error:
-                self._failing.add(kind)
-                self._health.failed(OPERATION, error, self.interval_s())
+                self._failing[kind] = type(error)
+                self._health.failed(OPERATION, error, self.interval_s(kind))
             except KafkaError as error:
                 logger.info("the object store is swept later: %s", error)
             else:
-                self._failing.discard(kind)
+                self._failing.pop(kind, None)
                 if not self._failing:
                     self._health.worked(OPERATION)
 

@@ -5,6 +5,7 @@ import itertools
 from contextlib import aclosing
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from support.external.buckets import MemoryBucket
@@ -290,6 +291,19 @@ async def test_missing_objects_are_repaired_and_reported_if_no_node_has_them(ben
     assert store.lines() == []
     await store.sweeper.sweep_here()
     assert set(store.lines()) == {"can be swept"}
+
+
+@pytest.mark.parametrize(("error", "is_soon"), [(StoreError("no answer"), True), (Refused("no right"), False)])
+async def test_a_sweep_that_met_an_outage_is_repeated_soon(bench, store, monkeypatch, error, is_soon):
+    await store.ready()
+    bench.parts.settings.remote_storage_delete_delay_ms = 3_600_000
+    with monkeypatch.context() as outage:
+        outage.setattr(store, "list", Mock(side_effect=error))
+        await store.sweeper.sweep(["segments"])
+    assert (store.sweeper.interval_s("segments") <= 10, store.sweeper.interval_s("tails")) == (is_soon, 900)
+
+    await store.sweeper.sweep(["segments"])
+    assert (store.sweeper.interval_s("segments"), store.lines()[-1]) == (900, "can be swept")
 
 
 async def test_an_object_is_read_in_order_and_each_fault_is_reported(bench, store, monkeypatch):

@@ -14,13 +14,16 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.external.buckets import ACCESS_KEY, SECRET_KEY, azurite_store, moto_server, s3_settings, seaweed_server
 from support.nodes.embedded import running_node, settings
-from support.nodes.tiered import warnings
+from support.nodes.sealed_replicas import create, sealed, write_segment
+from support.nodes.tiered import stored, warnings
 from support.processes.broker_process import BrokerProcess, StartBroker, free_port, installed_command
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq.broker.object_store import bucket as buckets
 from walrusmq.broker.object_store import store_options
 from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError, open_bucket
+from walrusmq.broker.object_store.downloads import Downloads
+from walrusmq.broker.object_store.objects import CorruptObject
 from walrusmq.broker.settings import SettingError
 from walrusmq.broker.settings.topic_configs import describe
 
@@ -84,6 +87,22 @@ async def test_objects_are_stored_listed_and_deleted(store: dict[str, str], tmp_
         with pytest.raises(ObjectMissing):
             await call("a/b/one")
     await bucket.close()
+
+
+@pytest.mark.parametrize("content", [b"", b"short"])
+async def test_an_object_that_is_too_short_counts_as_damaged(store: dict[str, str], tmp_path: Path, content) -> None:
+    url = store["remote.storage.url"] + f"-short-{len(content)}"
+    async with running_node(tmp_path, **store | {"remote.storage.url": url}) as node:
+        await create([node])
+        await write_segment([node])
+        await stored([node])
+        (segment,) = sealed(node)
+        bucket = open_bucket(url, node.settings)
+        await bucket.put(segment.stored_key, content)
+
+        with pytest.raises(CorruptObject, match="too short"):
+            await Downloads(bucket, None, node.services.metrics)._get(segment, 100, 200)
+        await bucket.close()
 
 
 def test_a_topic_ten_times_the_local_limit_is_read_back_exactly_with_flat_memory(
