@@ -37,7 +37,6 @@ from walrusmq.broker.handlers.guards.needs import ALTER, TOPIC, WRITE, each_topi
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
 from walrusmq.broker.handlers.records.produce_responses import add_leader_hints, fail, finish_response, refuse_unread
-from walrusmq.broker.handlers.records.refused_batches import error_behind, note_refusal
 from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.broker.server.client_activity import Writing
 from walrusmq.broker.server.handling import (
@@ -49,6 +48,7 @@ from walrusmq.broker.server.handling import (
     handles,
     handles_long,
 )
+from walrusmq.broker.server.refused_batches import error_behind, note_refusal
 from walrusmq.protocol.errors import (
     ErrorCode,
     InvalidTopic,

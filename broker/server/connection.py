@@ -44,8 +44,8 @@ from walrusmq.runtime.system import system
 from walrusmq.runtime.timing.clocks import Clock
 
 if TYPE_CHECKING:
-    from walrusmq.broker.handlers.records.refused_batches import RefusedBatches
     from walrusmq.broker.server.login import Login
+    from walrusmq.broker.server.refused_batches import RefusedBatches
     from walrusmq.runtime.tls.connection import TlsConnection
 
 _unpack_size = Struct(">i").unpack_from

@@ -1,8 +1,7 @@
 """The parts of Produce and Fetch.
 
 - Produce: ``produce_fast_path`` skips decoding, ``produce_responses`` fills in errors, and ``dropped_records`` reports
-  refusals with acks=0. ``refused_batches`` passes a refusal on to the batch behind it. (Duplicate batches are detected
-  in ``segments/log/producers.py``.)
+  refusals with acks=0. (Duplicate batches are detected in ``segments/log/producers.py``.)
 - Fetch: a ``subscription`` knows which of a consumer's partitions have changed, and ``fetch_sessions`` keeps it between
   requests. ``fetch_reads`` reads those partitions, and ``fetch_responses`` builds the response. ``fetch_progress``
   detects stuck consumers, and ``fetch_errors`` delays repeated errors. ``rack_reads`` chooses the node for a consumer

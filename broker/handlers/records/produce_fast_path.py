@@ -12,8 +12,8 @@ from typing import Any
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_responses import refusal
-from walrusmq.broker.handlers.records.refused_batches import note_refusal
 from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_RESPONSE, FramedOutcome, Route, Unanswered
+from walrusmq.broker.server.refused_batches import note_refusal
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import InvalidTimestamp, KafkaError, RequestTimedOut

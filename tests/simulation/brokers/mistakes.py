@@ -663,7 +663,7 @@ LEASES = (
         "a refusal isn't passed on to the next batch",
         leases.the_lease_of_a_former_leader_lapses_between_two_batches,
         checks.READ_ONCE,
-        (Edit("broker.handlers.records.refused_batches:error_behind", "return refusal.code", "return None"),),
+        (Edit("broker.server.refused_batches:error_behind", "return refusal.code", "return None"),),
     ),
 )
 

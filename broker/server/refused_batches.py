@@ -10,7 +10,6 @@ from one to the other, and a refusal that neither has seen.
 
 from typing import NamedTuple
 
-from walrusmq.broker.forwarding.batch_forwarder import MOVED
 from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, MAX_SEQUENCE, parse_header
@@ -19,7 +18,16 @@ MAX_PARTITIONS = 1024
 """The limit on a connection's remembered refusals. The oldest is forgotten."""
 MAX_NAME_LENGTH = 249
 """No topic has a longer name."""
-RESENT = MOVED | {ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.REQUEST_TIMED_OUT}
+RESENT = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.KAFKA_STORAGE_ERROR,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.REQUEST_TIMED_OUT,
+    }
+)
 """After these errors, a producer sends the same batch again."""
 
 
