@@ -19,7 +19,6 @@ from typing import Any, Concatenate, Protocol, Self
 from walrusmq import client
 from walrusmq.client.consumer.attempts import ErrorTypes
 from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
-from walrusmq.client.consumer.loops import Loop
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.handlers import (
@@ -35,7 +34,7 @@ from walrusmq.client.share.records import AcknowledgeType, ShareRecord
 from walrusmq.client.threads.client_thread import Call, ClientThread
 from walrusmq.client.threads.exit_hook import Exit
 from walrusmq.client.threads.inbox import DeliveryFuture, Inbox
-from walrusmq.client.threads.reads import BlockingLoop, JobLoop, Reads, steps_of
+from walrusmq.client.threads.reads import BlockingLoop, JobLoop, Reads, job_batches
 from walrusmq.client.threads.user_threads import call_in_thread, process_in_threads
 
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
@@ -486,18 +485,17 @@ class Consumer[K = bytes, V = bytes](Processing[AsyncConsumer]):
     paused = passing_on(AsyncConsumer.paused)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
-        return self._reads.each(lambda: self._client._begin_loop(self._client._each()), stops_at_end=False)
+        return self._reads.each(self._client._each(), stops_at_end=False)
 
     def read(self, *, until: str) -> Iterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        records = Loop(self._client._until(until), self._client._begin_loop)
-        return BlockingLoop(partial(self._reads.each, records.__aiter__, stops_at_end=True))
+        return BlockingLoop(partial(self._reads.each, self._client._each_until(until), stops_at_end=True))
 
     def batches(
         self, max_records: int | None = None, *, max_wait_ms: float | None = None, max_bytes: int | None = None
     ) -> Iterator[list[Record[K, V]]]:
         """Read records in batches. See `walrusmq.client.Consumer.batches`."""
-        batches = self._client.batches(max_records, max_wait_ms=max_wait_ms, max_bytes=max_bytes)
+        batches = self._client._each_batch(max_records, max_wait_ms, max_bytes)
         return BlockingLoop(partial(self._reads.batches, batches))
 
     @notes_reader
@@ -576,8 +574,7 @@ class ShareConsumer[K = bytes, V = bytes](Processing[AsyncShareConsumer]):
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
     ) -> Iterator[list[ShareRecord[K, V]]]:
         """Yield lists of records. See `walrusmq.client.ShareConsumer.batches`."""
-        step = steps_of(self._client.batches(max_records, idle_timeout_ms=idle_timeout_ms).__aiter__)
-        return iter(lambda: self._run(step()), None)
+        return job_batches(self, self._client._each_batch(max_records, idle_timeout_ms))
 
     def getone(self) -> ShareRecord[K, V]:
         """Wait for a record, and return it."""

@@ -44,7 +44,7 @@ def test_a_blocking_method_has_the_same_defaults_and_passes_each_argument_on(nam
     given = {argument: number + 2 for number, argument in enumerate(defaults(client)) if argument != "handle"}
     getattr(consumer, method)(*[print] * (method == "process"), **given)
 
-    call = getattr(inner, method).call_args
+    call = getattr(inner, "_each_batch" if method == "batches" else method).call_args
     passed = dict(zip(defaults(client), call.args, strict=False)) | call.kwargs
     assert {argument: passed[argument] for argument in given} == given
 

@@ -56,20 +56,22 @@ class LogAppendTime(int):
     __slots__ = ()
 
 
-def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes) -> Iterator[list[Record]]:
-    """The records of an unpacked batch, up to `MAX_RUN` at a time. Raises InvalidRecord."""
+def decode_records(
+    topic: str, partition: int, header: BatchHeader, body: bytes, max_run: int = MAX_RUN
+) -> Iterator[list[Record]]:
+    """The records of an unpacked batch, up to ``max_run`` at a time. Raises InvalidRecord."""
     at = 0
     left = header.record_count
     unlike = 0
     try:
         while left > 0:
             longest = MAX_RUN if unlike < UNLIKE_RECORDS else 2 * MIN_RUN  # after failures, try only short runs
-            records, at = _decode_run(body, at, min(left, longest), topic, partition, header)
+            records, at = _decode_run(body, at, min(left, longest, max_run), topic, partition, header)
             if records:
                 unlike = 0
             else:
                 unlike = UNLIKE_RECORDS if unlike else MIN_RUN
-                records, at = _decode_each(body, at, min(left, unlike), topic, partition, header)
+                records, at = _decode_each(body, at, min(left, unlike, max_run), topic, partition, header)
 
             left -= len(records)
             if header.has_log_append_time:

@@ -7,6 +7,10 @@ from typing import Any, NamedTuple
 
 from walrusmq.protocol.records.batch import Headers
 
+RECORD_OBJECTS_BYTES = 250
+HEADER_OBJECTS_BYTES = 130
+"""Roughly what Python needs for a record and for each of its headers, beside their bytes."""
+
 type HeadersLike = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 """The headers that a producer accepts. Pairs may repeat a name, and keep their order."""
 
@@ -94,6 +98,11 @@ def encode_headers(headers: HeadersLike | None) -> Headers:
             raise TypeError(f"a header name must be a string, not {type(name).__name__}")
         encoded.append((name, as_bytes(value)))
     return tuple(encoded)
+
+
+def memory_bytes(record: Record) -> int:
+    """Roughly the memory that a record takes, with Python's objects."""
+    return RECORD_OBJECTS_BYTES + HEADER_OBJECTS_BYTES * len(record.headers) + payload_bytes(record)
 
 
 def payload_bytes(record: Record) -> int:

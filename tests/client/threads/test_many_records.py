@@ -603,3 +603,25 @@ def test_process_unpacks_little_of_a_backlog_in_many_partitions(walrus, monkeypa
         finally:
             tracemalloc.stop()
     assert peak_bytes < backlog_bytes / 2
+
+
+def test_process_counts_the_objects_of_tiny_records_against_its_budget(walrus, monkeypatch):
+    monkeypatch.setattr("walrusmq.client.consumer.reader.ALL_RUNS_BYTES", 1 << 20)
+    partitions = 32
+    fill(walrus, 1000, partitions)
+
+    def handle(record):
+        time.sleep(0.01)
+        begun.add(record.partition)
+        if len(begun) == partitions:
+            raise Enough
+
+    begun = set()
+    with blocking.Consumer(walrus.bootstrap_servers, "t") as consumer:
+        tracemalloc.start()
+        try:
+            read(consumer, "process", handle)
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert peak_bytes < 3 << 20

@@ -7,6 +7,7 @@ import re
 import ssl
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from types import TracebackType
 from typing import Any, Literal, Self
 
@@ -21,7 +22,7 @@ from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, D
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
 from walrusmq.client.consumer.group.membership import Group, GroupSettings
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
-from walrusmq.client.consumer.loops import Loop
+from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.preferred_replicas import check_rack
 from walrusmq.client.consumer.progress import Holder
@@ -35,6 +36,7 @@ from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
 )
+from walrusmq.client.loop_stops import IsStopped
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
@@ -329,29 +331,35 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         return set(self._require_reader().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._begin_loop(self._present_each(self._each()))
+        return SharedIterator(self._present_each(self._each()), self._begin_loop)
 
-    def _each(self) -> AsyncGenerator[Record]:
-        return self._begin_read().each(self._calls.loops.watch())
+    def _each(self) -> Source[Record]:
+        watch = cache(self._calls.loops.watch)
+        return lambda: self._begin_read().each(watch())
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return Loop(self._present_each(self._until(until)), self._begin_loop)
+        return Loop(self._present_each(self._each_until(until)), self._begin_loop)
 
-    async def _until(self, until: str) -> AsyncGenerator[Record]:
+    def _each_until(self, until: str) -> Source[Record]:
         _check_until(until)
+        return partial(self._read_to_end, cache(Reader.forget_ends))
+
+    async def _read_to_end(self, forget_ends_once: Callable[[Reader], None]) -> AsyncGenerator[Record]:
         stops = self._calls.loops
-        async for record in self._begin_read().each_until_end():
+        reader = self._begin_read()
+        forget_ends_once(reader)
+
+        async for record in reader.each_until_end():
             if stops.is_due:
                 stops.warn_of_ignoring('read(until="end")')
             yield record
 
-    def _begin_loop[T](self, iterator: T) -> T:
+    def _begin_loop(self, iterator: object) -> None:
         reader = self._begin_read()
         self._cluster.check_caller()
         if self._member is not None:
             reader.progress.begin_loop(iterator)
-        return iterator
 
     def _give_back(self, holder: Holder) -> None:
         if self._reader is not None:
@@ -374,24 +382,29 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         ...         consumer.stop_processing()
         1
         """
+        return Loop(self._each_batch(max_records, max_wait_ms, max_bytes), self._begin_loop)
+
+    def _each_batch(
+        self, max_records: int | None, max_wait_ms: float | None, max_bytes: int | None
+    ) -> Source[list[Record[K, V]]]:
         if max_records is not None:
             check_positive(max_records=max_records)
+        watch = cache(self._calls.loops.watch)
 
         if max_wait_ms is not None:
-            return Loop(self._gather(BatchLimits.of(max_records, max_wait_ms, max_bytes)), self._begin_loop)
+            limits = BatchLimits.of(max_records, max_wait_ms, max_bytes)
+            return lambda: self._gather(limits, watch())
         if max_bytes is not None:
             raise ValueError("max_bytes needs max_wait_ms: pass max_wait_ms=0 for batches that don't wait")
-        return Loop(self._batches(max_records), self._begin_loop)
+        return lambda: self._batches(max_records, watch())
 
-    async def _gather(self, limits: BatchLimits) -> AsyncGenerator[list[Record[K, V]]]:
+    async def _gather(self, limits: BatchLimits, is_stopped: IsStopped) -> AsyncGenerator[list[Record[K, V]]]:
         gatherer = Gatherer(self._begin_read(), limits, None if self._is_plain else self._deserializers)
-        is_stopped = self._calls.loops.watch()
         while records := await gatherer.next_batch(is_stopped):
             yield records
             self._begin_read()
 
-    async def _batches(self, max_records: int | None) -> AsyncGenerator[list[Record[K, V]]]:
-        is_stopped = self._calls.loops.watch()
+    async def _batches(self, max_records: int | None, is_stopped: IsStopped) -> AsyncGenerator[list[Record[K, V]]]:
         while True:
             position = await self._begin_read().poll(is_stopped=is_stopped)
             if position is None and is_stopped():
@@ -444,8 +457,8 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
             return records
         return self._deserializers.of_all(records, self._position(TopicPartition(*records[0][:2])))
 
-    def _present_each(self, records: AsyncGenerator[Record]) -> AsyncGenerator[Record[Any, Any]]:
-        return records if self._is_plain else self._deserialize_each(records)
+    def _present_each(self, source: Source[Record]) -> Source[Record[Any, Any]]:
+        return source if self._is_plain else lambda: self._deserialize_each(source())
 
     async def _deserialize_each(self, records: AsyncIterator[Record]) -> AsyncGenerator[Record[Any, Any]]:
         async for record in records:

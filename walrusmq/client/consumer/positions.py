@@ -75,6 +75,7 @@ class Position:
         "is_gone",
         "is_orphan",
         "last_stable_offset",
+        "max_chunk",
         "min_commit",
         "old_topic_id",
         "sieve",
@@ -118,6 +119,8 @@ class Position:
         """How much the next fetch asks for."""
         self.unpacked_bytes = 0
         """The size of all batches that were unpacked so far."""
+        self.max_chunk = MAX_RUN
+        """How many records of a batch are unpacked in one step."""
         self.sieve: Sieve | None = None
         self._sample_at_bytes = 0
         self._forget(offset)
@@ -482,8 +485,10 @@ class Position:
                     self._after = max(start, header.last_offset + 1)
                     return
 
-                decode = decode_first if is_ruled_out else decode_records
-                self._chunks = decode(*self.where, header, body)
+                if is_ruled_out:
+                    self._chunks = decode_first(*self.where, header, body)
+                else:
+                    self._chunks = decode_records(*self.where, header, body, self.max_chunk)
             records = next(self._chunks, None)
         except KafkaError as error:
             self.error = Unreadable(*self.where, start, str(error))

@@ -77,8 +77,9 @@ class HandedRecords:
         """Set whenever records stop being in progress."""
         self.read_at = clocks.steady_s()
         """When the program last asked for records or got some, give or take a partition's turn."""
+        self.holder: Holder | None = None
+        """Who has read or committed last."""
         self._fetcher = fetcher
-        self._holder: Holder | None = None
         self._claims: dict[Holder, Claim] = {}
         self._loans: set[Loan] = set()
         self._loops: weakref.WeakKeyDictionary[Holder, weakref.ref[object]] = weakref.WeakKeyDictionary()
@@ -88,8 +89,8 @@ class HandedRecords:
     def begin_loop(self, iterator: object) -> None:
         """Note that the caller begins a loop in a group."""
         self.repeat_unfinished()
-        if self._holder is not None:
-            self._loops[self._holder] = weakref.ref(iterator)
+        if self.holder is not None:
+            self._loops[self.holder] = weakref.ref(iterator)
 
     def ask_for_more(self) -> None:
         """Mark the caller's records as handled, unless they come from a loop that it has left."""
@@ -103,7 +104,7 @@ class HandedRecords:
     def repeat_unfinished(self) -> None:
         """Go back to the caller's records in progress, and to those of tasks and threads that have ended."""
         self._take_over()
-        callers = [holder for holder in (self._holder, _PARENT.get()) if holder is not None]
+        callers = [holder for holder in (self.holder, _PARENT.get()) if holder is not None]
         for holder in filter(self._has_left_loop, callers):
             del self._loops[holder]
 
@@ -140,15 +141,15 @@ class HandedRecords:
 
     def claim(self, positions: list[Position]) -> None:
         """Keep what these positions have just handed out in progress, as one batch. Call this right after `finish`."""
-        assert self._holder is not None
-        assert self._holder not in self._claims
+        assert self.holder is not None
+        assert self.holder not in self._claims
 
         for position in positions:
-            position.claim(self._holder)
+            position.claim(self.holder)
 
         self.position = None
         self.read_at = clocks.steady_s()
-        self._claims[self._holder] = Claim(positions, self.read_at)
+        self._claims[self.holder] = Claim(positions, self.read_at)
 
     def lend(self) -> Callable[[], None]:
         """Make a loan of the one record that has just been handed out. Returns the function that marks it handled."""
@@ -177,8 +178,8 @@ class HandedRecords:
         self._finish_last()
         if self._claims:
             self._settle_claims()
-        if _PARENT.get() is not self._holder:
-            _PARENT.set(self._holder)
+        if _PARENT.get() is not self.holder:
+            _PARENT.set(self.holder)
 
     def _finish_last(self) -> None:
         position = self.position
@@ -192,22 +193,22 @@ class HandedRecords:
     def _take_over(self) -> None:
         """Make the caller the holder. The previous holder gets a claim on its unfinished records."""
         caller = current_holder()
-        if caller is self._holder:
+        if caller is self.holder:
             return
         position = self.position
-        holder = self._holder
+        holder = self.holder
         if position is not None and holder is not None and position.hand:
             position.claim(holder)
             self._claims[holder] = Claim([position], self.read_at)
         self._finish_last()
-        self._holder = caller
+        self.holder = caller
         if isinstance(caller, threading.Thread):
             _notice_crash(caller)
 
     def _settle_claims(self) -> None:
         """End the caller's claims, and those of tasks and threads that have ended."""
         for holder in list(self._claims):
-            if holder in (self._holder, _PARENT.get()):
+            if holder in (self.holder, _PARENT.get()):
                 self._end_claim(holder, is_handled=not _has_failed(holder))
             elif _has_ended(holder) or _has_failed(holder):
                 # A task that only fetched a record has passed it on. One with a loop has left that loop.
@@ -225,7 +226,7 @@ class HandedRecords:
         if (claim := self._claims.pop(holder, None)) is not None:
             for position in claim.positions:
                 self.rewind(position)
-        elif holder is self._holder and (last := self.position) is not None:
+        elif holder is self.holder and (last := self.position) is not None:
             last.put_back(last.hand)
             self._fetcher.recheck(last)
             self.advanced.set()
@@ -252,13 +253,13 @@ class HandedRecords:
                 yield Holdup(loan.position.where, loan.offset, "its handler hasn't finished", loan.since, loan.since)
 
         last = self.position
-        if last is not None and last.hand and self._holder is not None:
+        if last is not None and last.hand and self.holder is not None:
             offset = last.unpacked[last.at - last.hand].offset
-            yield Holdup(last.where, offset, _describe_holder(self._holder), self.read_at, self.read_at)
+            yield Holdup(last.where, offset, _describe_holder(self.holder), self.read_at, self.read_at)
 
     def describe_crash(self) -> str | None:
         """Say how the task or thread that read last has ended, if that was by an exception."""
-        holder = self._holder
+        holder = self.holder
         if holder is None:
             return None
         if not isinstance(holder, asyncio.Task):  # under gevent, the main thread is no instance of Thread

@@ -20,6 +20,7 @@ from walrusmq.client.consumer.progress import HandedRecords
 from walrusmq.client.consumer.stalls import StallWatch
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.consumer.topic_watch import TopicWatch
+from walrusmq.client.decoding import MAX_RUN, MIN_RUN
 from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.handlers import (
@@ -33,7 +34,7 @@ from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.connection import SILENCE_S
 from walrusmq.client.network.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, find_some_offsets
-from walrusmq.client.records import Record, payload_bytes
+from walrusmq.client.records import RECORD_OBJECTS_BYTES, Record, memory_bytes
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.timing import clocks
@@ -175,16 +176,23 @@ class Reader:
         A position without records goes to the back of the queue.
         """
         try:
-            is_used_up = position.at >= len(position.unpacked)
-            position.unpack()
-            if is_used_up and self.reads_in_runs and position.at < len(position.unpacked):
-                size_bytes = min(RUN_BYTES, ALL_RUNS_BYTES // max(1, len(self.fetcher.positions)))
-                record_bytes = max(1, payload_bytes(position.unpacked[position.at]))
-                position.unpack_run(min(RUN_RECORDS, size_bytes // record_bytes), size_bytes)
+            if self.reads_in_runs and position.at >= len(position.unpacked):
+                self._unpack_run(position)
+            else:
+                position.unpack()
         finally:
             if not (has_records := position.at < len(position.unpacked)):
                 self.fetcher.recheck(position)
         return has_records
+
+    def _unpack_run(self, position: Position) -> None:
+        size_bytes = min(RUN_BYTES, ALL_RUNS_BYTES // max(1, len(self.fetcher.positions)))
+        position.max_chunk = min(max(size_bytes // RECORD_OBJECTS_BYTES, MIN_RUN), MAX_RUN)
+        position.unpack()
+
+        if position.at < len(position.unpacked):
+            record_bytes = memory_bytes(position.unpacked[position.at])
+            position.unpack_run(min(RUN_RECORDS, size_bytes // record_bytes), size_bytes)
 
     def take(self, position: Position, end: float) -> Record | None:
         """Return a partition's next record before ``end``. It is in progress until `Position.finish`."""
@@ -206,6 +214,7 @@ class Reader:
 
     async def each(self, is_stopped: IsStopped) -> AsyncGenerator[Record]:
         """All records, one by one, until a stop."""
+        progress = self.progress
         while True:
             position = await self.poll(is_stopped=is_stopped)
             if position is None:
@@ -214,25 +223,29 @@ class Reader:
                 continue
 
             records = position.unpacked
+            holder = progress.holder
             while (at := position.at) < len(records):
                 position.at = at + 1
                 position.hand = 1
                 yield records[at]
                 if position.unpacked is not records or position.holds or not position.hand:
                     break  # there was a seek, a pause, a commit or another reader while we waited
-                if clocks.steady_s() > self.turn_ends_at:
+                if progress.holder is not holder or clocks.steady_s() > self.turn_ends_at:
                     break
 
+    def forget_ends(self) -> None:
+        """Make `find_unfinished` look the ends up anew."""
+        for position in self.fetcher.positions.values():
+            position.until = None
+
     async def find_unfinished(self) -> AsyncIterator[set[Position]]:
-        """Fix each partition's end, and keep yielding the partitions that aren't handled up to there.
+        """Fix each end that is unknown, and keep yielding the partitions that aren't handled up to there.
 
         Paused, deleted and revoked partitions are left out.
         """
         assigned = self.fetcher.positions.values()
         backoff = None
         is_first = True
-        for assigned_position in assigned:
-            assigned_position.until = None
 
         while True:
             problem = None
@@ -254,6 +267,7 @@ class Reader:
 
     async def each_until_end(self) -> AsyncIterator[Record]:
         """Yield records up to each partition's current end."""
+        progress = self.progress
         self.begin_read()
         async for left in self.find_unfinished():
             while left:
@@ -263,6 +277,7 @@ class Reader:
                     continue
 
                 records = position.unpacked
+                holder = progress.holder
                 end = position.until or 0
                 while (at := position.at) < len(records) and records[at].offset < end:
                     position.at = at + 1
@@ -270,7 +285,7 @@ class Reader:
                     yield records[at]
                     if position.unpacked is not records or position.holds or not position.hand:
                         break
-                    if clocks.steady_s() > self.turn_ends_at:
+                    if progress.holder is not holder or clocks.steady_s() > self.turn_ends_at:
                         break
 
                 if not self.is_unfinished(position):

@@ -4,13 +4,15 @@ import asyncio
 import logging
 import math
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
+from functools import cache
 from types import TracebackType
 from typing import Any, Literal, Self
 
 from walrusmq.client.admin.share_groups import find_positions
 from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.errors import (
     AsyncioOnly,
@@ -244,8 +246,11 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
             self._fetcher.links.put_back_all()
         await (self.close() if error is None else self._shut_down())  # failures are logged, and mustn't hide the error
 
-    async def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
-        is_stopped = self._calls.loops.watch()
+    def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
+        watch = cache(self._calls.loops.watch)
+        return SharedIterator(lambda: self._each(watch()))
+
+    async def _each(self, is_stopped: IsStopped) -> AsyncGenerator[ShareRecord[K, V]]:
         read_ahead = self._require_fetching().read_ahead
         while records := await self._read(1, is_stopped=is_stopped, may_read_ahead=True):
             handed_at = clocks.steady_s()
@@ -265,7 +270,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         self._calls.loops.warn_of_ignoring("getmany()")
         return _by_partition(await self._read(max_records, timeout_ms / 1000))
 
-    async def batches(
+    def batches(
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
     ) -> AsyncIterator[list[ShareRecord[K, V]]]:
         """Yield lists of records. This is the fastest way to read, but all locks in a list expire at the same time.
@@ -273,11 +278,18 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         With ``idle_timeout_ms``, the loop ends once the brokers have had no records for that long. An outage doesn't
         count. `stop_processing` ends the loop after its current list.
         """
+        return Loop(self._each_batch(max_records, idle_timeout_ms))
+
+    def _each_batch(self, max_records: int, idle_timeout_ms: int | None) -> Source[list[ShareRecord[K, V]]]:
         check_positive(max_records=max_records)
         idle_s = _idle_s(idle_timeout_ms)
-        self._require_fetching().idle_s = 0
+        watch = cache(self._calls.loops.watch)
+        return lambda: self._batches(max_records, idle_s, watch())
 
-        is_stopped = self._calls.loops.watch()
+    async def _batches(
+        self, max_records: int, idle_s: float, is_stopped: IsStopped
+    ) -> AsyncGenerator[list[ShareRecord[K, V]]]:
+        self._require_fetching().idle_s = 0
         while records := await self._read(max_records, idle_s=idle_s, is_stopped=is_stopped):
             yield records
 

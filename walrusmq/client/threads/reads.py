@@ -13,6 +13,7 @@ from itertools import chain
 from typing import Any, Protocol
 
 from walrusmq.client.consumer.consumer import Consumer
+from walrusmq.client.consumer.loops import Begin, Source
 from walrusmq.client.consumer.reader import Following
 from walrusmq.client.errors import Closed, Unreadable
 from walrusmq.client.metadata import TopicPartition
@@ -25,7 +26,8 @@ from walrusmq.client.threads.client_thread import ClientThread
 from walrusmq.client.threads.tray import Tray
 from walrusmq.runtime.timing import clocks
 
-type Step = Callable[[], Awaitable[Record | None]]
+type Steps[R] = Callable[[], Coroutine[Any, Any, R | None]]
+"""Each call returns a loop's next item, or None at its end."""
 
 
 class Caller(Protocol):
@@ -33,6 +35,37 @@ class Caller(Protocol):
 
     def _run[R](self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R: ...
     def _require_thread(self) -> ClientThread: ...
+
+
+class ThreadsIterator[R](Iterator[R]):
+    """The blocking side of a `SharedIterator`. Each thread has its own generator, and its own tray."""
+
+    def __init__(self, source: Source[Any], begin: Begin, run: Callable[[Steps[Any]], Iterator[R]]) -> None:
+        """``run`` turns the steps of one thread into its items."""
+        self._source = source
+        self._begin = begin
+        self._run = run
+        self._own = threading.local()
+        self._join(begin)
+
+    def __iter__(self) -> Iterator[R]:
+        if not hasattr(self._own, "items"):
+            self._join(self._begin)
+        return self
+
+    def __next__(self) -> R:
+        try:
+            items: Iterator[R] = self._own.items
+        except AttributeError:
+            items = self._join(None)
+
+        for item in items:  # after a call of `next`, Ctrl-C could lose the item
+            return item
+        raise StopIteration
+
+    def _join(self, begin: Begin | None) -> Iterator[R]:
+        self._own.items = items = self._run(steps_of(self._source, begin))
+        return items
 
 
 class BlockingLoop[R](Iterator[R]):
@@ -50,14 +83,16 @@ class BlockingLoop[R](Iterator[R]):
         return next(self._latest or iter(self))
 
 
-def steps_of[R](begin: Callable[[], AsyncIterator[R]]) -> Callable[[], Coroutine[Any, Any, R | None]]:
-    """The steps of a loop that begins in the client's thread. Each returns the next item, or None at the end."""
+def steps_of[R](source: Source[R], begin: Begin | None) -> Steps[R]:
+    """The steps of a generator that is made in the client's thread."""
     iterator: AsyncIterator[R] | None = None
 
     async def step() -> R | None:
         nonlocal iterator
         if iterator is None:
-            iterator = begin()
+            iterator = source()
+            if begin is not None:
+                begin(iterator)
         return await anext(iterator, None)
 
     return step
@@ -85,18 +120,23 @@ class Reads:
 
         return self._caller._run(work(), partial(self._consumer._give_back, threading.current_thread()))
 
-    def batches[R](self, batches: AsyncIterator[R]) -> Iterator[R]:
+    def batches[R](self, source: Source[R]) -> Iterator[R]:
         """One loop over batches."""
-        step = steps_of(batches.__aiter__)
+        return ThreadsIterator(source, self._consumer._begin_loop, self._find_batches)
+
+    def _find_batches[R](self, step: Steps[R]) -> Iterator[R]:
         while (batch := self.call(step)) is not None:
             yield batch
 
-    def each(self, begin: Callable[[], AsyncIterator[Record]], *, stops_at_end: bool) -> Iterator[Record[Any, Any]]:
+    def each(self, source: Source[Record], *, stops_at_end: bool) -> Iterator[Record[Any, Any]]:
         """One loop over single records."""
-        raw_records = chain.from_iterable(self._find_runs(steps_of(begin), stops_at_end))
+        return ThreadsIterator(source, self._consumer._begin_loop, partial(self._find_records, stops_at_end))
+
+    def _find_records(self, stops_at_end: bool, step: Steps[Record]) -> Iterator[Record[Any, Any]]:
+        raw_records = chain.from_iterable(self._find_runs(step, stops_at_end))
         return raw_records if self._consumer._is_plain else self._present_each(raw_records)
 
-    def _find_runs(self, step: Step, stops_at_end: bool) -> Iterator[Iterable[Record]]:
+    def _find_runs(self, step: Steps[Record], stops_at_end: bool) -> Iterator[Iterable[Record]]:
         read = partial(self._read_with_tray, step, stops_at_end)
         while (found := self.call(read)) is not None:
             record, tray = found
@@ -127,7 +167,7 @@ class Reads:
         self._last = caller, found[1]
         return found[0]
 
-    async def _read_with_tray(self, step: Step, stops_at_end: bool) -> tuple[Record, Tray[Record]] | None:
+    async def _read_with_tray(self, step: Steps[Record], stops_at_end: bool) -> tuple[Record, Tray[Record]] | None:
         record = await step()
         if record is None:
             return None
@@ -163,6 +203,16 @@ class Reads:
     async def _load_schema(self, record: Record, holder: threading.Thread) -> None:
         self._consumer._give_back(holder)
         await self._consumer._deserializers.try_to_load(record)
+
+
+def job_batches[R](caller: Caller, source: Source[R]) -> Iterator[R]:
+    """One loop over the batches of a `ShareConsumer`."""
+
+    def find_batches(step: Steps[R]) -> Iterator[R]:
+        while (batch := caller._run(step())) is not None:
+            yield batch
+
+    return ThreadsIterator(source, lambda _: None, find_batches)
 
 
 class JobLoop(Iterator[ShareRecord[Any, Any]]):
