@@ -17,10 +17,10 @@ from types import TracebackType
 from typing import Any, Concatenate, Protocol, Self
 
 from walrusmq import client
-from walrusmq.client.consumer.attempts import ErrorTypes
 from walrusmq.client.consumer.group.callbacks import Partitions, inside_a_listener
 from walrusmq.client.consumer.progress import THREAD
 from walrusmq.client.enqueued import notes_reader
+from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
 )
@@ -29,7 +29,6 @@ from walrusmq.client.producer.producer import Prepared
 from walrusmq.client.producer.transactions import Transaction
 from walrusmq.client.records import HeadersLike, Record
 from walrusmq.client.share.consumer import DEFAULT_MAX_RECORDS
-from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS
 from walrusmq.client.share.records import AcknowledgeType, ShareRecord
 from walrusmq.client.threads.client_thread import Call, ClientThread
 from walrusmq.client.threads.exit_hook import Exit
@@ -195,7 +194,7 @@ def answering(method: Callable[..., None], ack_type: AcknowledgeType) -> Callabl
     def call(self: Blocking[AsyncShareConsumer], record: ShareRecord[Any, Any]) -> None:
         thread = self._require_thread()
         thread.check_caller()
-        thread.post(partial(self._client._send_answer, self._client._note_answer(record, ack_type), ack_type))
+        thread.post(self._client._note_answer(record, ack_type))
         if _exit.has_begun:  # no later exit hook would send it
             _exit.flush()
 
@@ -410,6 +409,9 @@ class Processing[C: AsyncConsumer | AsyncShareConsumer](Blocking[C]):
 
         super()._close(finish_and_close)
 
+    def _note_reader(self) -> None:
+        self._client._note_reader()
+
     def stop_processing(self) -> None:
         """End ``process`` or a loop once its current work is done. Any thread, or a signal handler, may call this."""
 
@@ -465,9 +467,6 @@ class Consumer[K = bytes, V = bytes](Processing[AsyncConsumer]):
         self._refuse_in_listener()
         super()._close(close)
 
-    def _note_reader(self) -> None:
-        self._client._note_reader()
-
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
     end_offsets = waiting(AsyncConsumer.end_offsets)
     seek_to_beginning = waiting(AsyncConsumer.seek_to_beginning)
@@ -517,8 +516,10 @@ class Consumer[K = bytes, V = bytes](Processing[AsyncConsumer]):
         concurrency: int = 1,
         order: str = "key",
         retries: int = 0,
-        dead_letter: str | None = None,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
+        outage_ms: int | None = None,
         outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
         until: str | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
@@ -532,8 +533,10 @@ class Consumer[K = bytes, V = bytes](Processing[AsyncConsumer]):
             concurrency=concurrency,
             order=order,
             retries=retries,
-            dead_letter=dead_letter,
+            retry_delay_ms=retry_delay_ms,
+            outage_ms=outage_ms,
             outage_errors=outage_errors,
+            dead_letter=dead_letter,
             until=until,
             stop_timeout_ms=stop_timeout_ms,
         )
@@ -574,12 +577,14 @@ class ShareConsumer[K = bytes, V = bytes](Processing[AsyncShareConsumer]):
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
     ) -> Iterator[list[ShareRecord[K, V]]]:
         """Yield lists of records. See `walrusmq.client.ShareConsumer.batches`."""
-        return job_batches(self, self._client._each_batch(max_records, idle_timeout_ms))
+        return job_batches(self, self._client, self._client._each_batch(max_records, idle_timeout_ms))
 
+    @notes_reader
     def getone(self) -> ShareRecord[K, V]:
         """Wait for a record, and return it."""
         return self._run(self._client.getone())
 
+    @notes_reader
     def getmany(
         self, *, timeout_ms: float = 0, max_records: int = DEFAULT_MAX_RECORDS
     ) -> dict[client.TopicPartition, list[ShareRecord[K, V]]]:
@@ -591,9 +596,12 @@ class ShareConsumer[K = bytes, V = bytes](Processing[AsyncShareConsumer]):
         handle: Callable[[ShareRecord[K, V]], object],
         *,
         concurrency: int = 1,
+        retries: int | None = None,
         retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
-        idle_timeout_ms: int | None = None,
         outage_ms: int | None = None,
+        outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
+        idle_timeout_ms: int | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
         """Call ``handle`` in up to ``concurrency`` threads. After Ctrl-C or `close`, the calls in progress finish."""
@@ -603,9 +611,12 @@ class ShareConsumer[K = bytes, V = bytes](Processing[AsyncShareConsumer]):
             self._run,
             handle,
             concurrency=concurrency,
+            retries=retries,
             retry_delay_ms=retry_delay_ms,
-            idle_timeout_ms=idle_timeout_ms,
             outage_ms=outage_ms,
+            outage_errors=outage_errors,
+            dead_letter=dead_letter,
+            idle_timeout_ms=idle_timeout_ms,
             stop_timeout_ms=stop_timeout_ms,
         )
 

@@ -6,29 +6,36 @@ it begins a `Span`. A blocking producer ends its spans in its own thread. Its re
 `Queued` stands for them until they have their spans.
 
 A failed record holds up the commits until the program has checked its delivery, and has then *gone on*. The check alone
-isn't enough: awaiting a failed delivery raises its error, which may end the program.
+isn't enough: awaiting a failed delivery raises its error, which may end the program. A reader may also *make it good*:
+see `Readers`.
 """
 
 import asyncio
 import contextlib
+import itertools
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import update_wrapper
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 if TYPE_CHECKING:
-    from walrusmq.client.producer.batch import Batch, Delivery
+    from walrusmq.client.producer.batch import Batch, Delivery, Losses
 
 
 MAX_FAILURES = 10_000
 """How many failures can wait for their checks. After more, the commits never resume."""
+MAX_RESENT = 1000
+"""How many failed batches a reader can make good at once."""
 
 READERS: ContextVar[tuple[Enqueued, ...]] = ContextVar("readers", default=())
-"""One entry for each consumer that the present task or thread has read from."""
+"""One entry for each consumer that the present task or thread has read from. Unless it is empty, it is a `Readers`."""
+
+next_tick = itertools.count().__next__
+"""Puts failures and reads in order. A clock may stand still between them."""
 
 
 @dataclass(slots=True)
@@ -37,6 +44,9 @@ class Failure:
 
     batch: Batch
     unchecked: range
+    tick: int = field(default_factory=next_tick)
+    raised_to: object = None
+    """The task or thread to which ``flush`` has raised it."""
 
     def is_checked(self) -> bool:
         """Whether the program has retrieved the error of each record."""
@@ -45,10 +55,53 @@ class Failure:
         return not self.unchecked
 
 
+class Readers(tuple["Enqueued", ...]):
+    """The value of `READERS` for one reader, and the tasks that it starts.
+
+    The reader makes a failure good in three steps: its ``flush`` raises the error, it enqueues to that topic again,
+    and its next ``flush`` succeeds. The error alone isn't enough, since the reader may catch it and leave.
+    """
+
+    _failures: tuple[Failure, ...] = ()
+    _resent_topics: frozenset[str] = frozenset()
+
+    def note_failure(self, failure: Failure) -> None:
+        """Beyond `MAX_RESENT`, the oldest failure can only be checked."""
+        self._failures = (*self._failures[1 - MAX_RESENT :], failure)
+
+    def note_enqueue(self, topic: str) -> None:
+        """Call this at least for the first record of each batch."""
+        if self._failures:
+            self._resent_topics |= {topic}
+
+    def note_failed_flush(self, caller: object, losses: Losses) -> None:
+        """Note that ``flush`` raises an error for these losses."""
+        self._resent_topics = frozenset()
+        for failure in self._failures:
+            if failure.batch.losses is losses:
+                failure.raised_to = caller
+
+    def note_flush(self, caller: object) -> None:
+        """Note that ``flush`` has succeeded. Another caller than the error's may now take its records for stored."""
+        raised = [failure for failure in self._failures if failure.raised_to is not None]
+        for failure in raised:
+            if failure.raised_to is not caller:
+                failure.raised_to = None
+            elif failure.batch.queue.topic in self._resent_topics:
+                _excuse([failure])
+
+        self._failures = tuple(failure for failure in self._failures if not failure.is_checked())
+
+
+def add_reader(reader: Enqueued, others: Iterable[Enqueued]) -> None:
+    """Make the present task or thread a reader of this and of those others that are open."""
+    READERS.set(Readers([*(other for other in others if not other.is_closed), reader]))
+
+
 class Span:
     """Consecutive records of a batch that were enqueued with the same `READERS`."""
 
-    def __init__(self, first: Delivery, readers: tuple[Enqueued, ...], send_now: Callable[[], None]) -> None:
+    def __init__(self, first: Delivery, readers: Readers, send_now: Callable[[], None]) -> None:
         self.end: int | None = None
         """The index after its last record. None while it reaches to the end of the batch."""
         self.ended: Future[None] = Future()
@@ -64,6 +117,7 @@ class Span:
         batch = first.batch
         start = first.index
         batch.watchers.append(lambda: self._follow(batch, range(start, self.end or batch.count)))
+        readers.note_enqueue(batch.queue.topic)
         for reader in readers:
             reader._pending[self] = None
 
@@ -84,6 +138,7 @@ class Span:
                 self._follow(successor, own)
         elif batch.error is not None:
             self._failures.append(Failure(batch, indexes))
+            self._readers.note_failure(self._failures[-1])
 
         self._open_batches -= 1
         if self._open_batches:
@@ -161,27 +216,30 @@ type Pending = Span | Queued
 
 
 class Enqueued:
-    """What the readers of one consumer, or the handlers of one streak, have enqueued. Used in the consumer's thread."""
+    """What was enqueued after a consumer's reads, or by the handlers of one streak. Used in the consumer's thread."""
 
     def __init__(self) -> None:
         self._pending: dict[Span, None] = {}
         self._inboxes: dict[Waiting, None] = {}
         self._failures: deque[Failure] = deque()
-        self._overflow: BaseException | None = None
-        """The error of a failure beyond `MAX_FAILURES`."""
+        self._overflow: Failure | None = None
+        """The latest failure beyond `MAX_FAILURES`."""
         self._must_go_on = False
         """Whether a failure has been checked, and the program hasn't gone on since."""
         self._is_closed = False
         self._excused: list[Pending] = []
         """What was pending at `excuse`. A task that a handler has started may enqueue more later."""
-        self._alone = (self,)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether it tracks no more failures."""
+        return self._is_closed
 
     def include_caller(self) -> None:
         """Track what the present task or thread enqueues from now on. Any thread may call this."""
         readers = READERS.get()
         if self not in readers:
-            others = [reader for reader in readers if not reader._is_closed]
-            READERS.set((*others, self) if others else self._alone)
+            add_reader(self, readers)
 
     def include_inbox(self, inbox: Waiting) -> None:
         """Call this before a reader's record goes into an inbox. Any thread may call this."""
@@ -216,11 +274,11 @@ class Enqueued:
         return list(self._pending)
 
     def _end(self, span: Span, failures: list[Failure]) -> None:
-        if failures and not self._is_closed:
+        if failures and not self.is_closed:
             if len(self._failures) < MAX_FAILURES:
                 self._failures += failures
             else:
-                self._overflow = failures[0].batch.error
+                self._overflow = failures[-1]
         if failures and not all(each.ended.done() for each in self._excused):
             _excuse(failures)
         del self._pending[span]
@@ -230,7 +288,17 @@ class Enqueued:
         while self._failures and self._failures[0].is_checked():
             self._failures.popleft()
             self._must_go_on = True
-        return self._failures[0].batch.error if self._failures else self._overflow
+
+        failure = self._failures[0] if self._failures else self._overflow
+        return None if failure is None else failure.batch.error
+
+    def find_error_after(self, tick: int) -> BaseException | None:
+        """Like `find_unchecked_error`, but only for the failures since that tick."""
+        if self._overflow is not None and self._overflow.tick > tick:
+            return self._overflow.batch.error
+
+        unchecked = (each for each in list(self._failures) if each.tick > tick and not each.is_checked())
+        return next((failure.batch.error for failure in unchecked), None)
 
     def go_on(self) -> None:
         """Note that the program goes on, so that it has dealt with the failures that it has checked."""

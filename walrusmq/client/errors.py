@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq._pickling import PicklableError
+from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.text.plurals import counted
 
@@ -115,10 +116,12 @@ class Unreadable(ClientError):
         partition: The partition's number, counted from 0.
         offset: The record's offset in its partition.
         message: Why the record can't be read.
+        record: The record as it is stored, with its key and value as bytes. None if its batch can't be read.
     """
 
-    def __init__(self, topic: str, partition: int, offset: int, message: str) -> None:
+    def __init__(self, topic: str, partition: int, offset: int, message: str, record: Record | None = None) -> None:
         super().__init__(f"{topic}-{partition} at offset {offset}: {message}")
+        self.record = record
         self.topic = topic
         self.partition = partition
         self.offset = offset

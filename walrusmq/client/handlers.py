@@ -11,7 +11,6 @@ from typing import Any
 
 from walrusmq.client.errors import ClientError, SchemaUnavailable, WrongHandler
 
-LAST_RETRY_S = 10.0
 DEFAULT_STOP_TIMEOUT_MS = 300_000
 FIRST_WARNING_S = 60.0
 NEXT_WARNING_S = 300.0

@@ -7,15 +7,17 @@ that FastStream calls.
 
 import ssl
 from collections.abc import Callable
-from functools import partial
-from typing import Any
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any
 
 from walrusmq._extras import the_extra
 from walrusmq.client import Admin, BrokerError, Producer
+from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
 from walrusmq.protocol.error_codes import ErrorCode
 
 try:
     import aiokafka.partitioner
+    from faststream import AckPolicy
     from faststream.kafka import KafkaBroker
     from faststream.kafka.helpers.admin import AdminService, CreateResult
 except ModuleNotFoundError as error:
@@ -23,7 +25,7 @@ except ModuleNotFoundError as error:
     raise
 
 from walrusmq.faststream.consumer_driver import ConsumerDriver, MarkHandled
-from walrusmq.faststream.options import pick, refuse
+from walrusmq.faststream.options import note_stated_policy, pick, refuse
 from walrusmq.faststream.producer_driver import ProducerDriver
 
 __all__ = ["WalrusBroker"]
@@ -43,7 +45,40 @@ PRODUCER = ("compression_type", "linger_ms", "key_serializer", "value_serializer
 
 
 class WalrusBroker(KafkaBroker):
-    """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker."""
+    """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker.
+
+    Unless a subscriber has an ``ack_policy``, a message whose handler or publisher fails isn't committed. ``retries``,
+    ``retry_delay_ms``, ``outage_ms``, ``outage_errors`` and ``dead_letter`` mean the same as in `Consumer.process`.
+    But without ``dead_letter``, a group's subscriber retries such a message until it succeeds.
+    """
+
+    def __init__(
+        self,
+        *args: Any,
+        retries: int = 0,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
+        outage_ms: int | None = None,
+        outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
+        **kwargs: Any,
+    ) -> None:
+        self._policy = Policy.of(
+            retries=retries,
+            retry_delay_ms=retry_delay_ms,
+            outage_ms=outage_ms,
+            outage_errors=outage_errors,
+            dead_letter=dead_letter,
+        )
+        super().__init__(*args, **kwargs)
+
+    if not TYPE_CHECKING:  # hidden, so that type checkers keep FastStream's overloads
+
+        @wraps(KafkaBroker.subscriber)
+        def subscriber(self, *args: Any, **kwargs: Any) -> Any:
+            subscriber = super().subscriber(*args, **kwargs)
+            if isinstance(kwargs.get("ack_policy"), AckPolicy):
+                note_stated_policy(subscriber)
+            return subscriber
 
     async def _connect(self) -> Callable[..., Any]:
         options = self._connection_kwargs
@@ -61,7 +96,9 @@ class WalrusBroker(KafkaBroker):
             await config.admin.connect(**connection)
         if MarkHandled not in config.broker_middlewares:
             self.insert_middleware(MarkHandled)
-        builder = config.builder = partial(ConsumerDriver, connection, client_rack=getattr(config, "client_rack", None))
+
+        rack = getattr(config, "client_rack", None)
+        builder = config.builder = partial(ConsumerDriver, connection, self._policy, client_rack=rack)
         return builder
 
 

@@ -4,7 +4,7 @@ import contextlib
 import inspect
 import logging
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from functools import partial
 from typing import Any
@@ -14,14 +14,18 @@ from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndTimestamp
 from aiokafka.util import commit_structure_validate
 from faststream import BaseMiddleware
+from faststream.exceptions import IgnoredException, NackMessage, SubscriberNotFound
 
 from walrusmq.client import Admin, BrokerError, ClientError, Closed, Consumer, Record
 from walrusmq.client import TopicPartition as Place
 from walrusmq.client.consumer.committer import NO_MEMBER
+from walrusmq.client.consumer.dead_letters import open_dead_letters
 from walrusmq.client.consumer.positions import Position
+from walrusmq.client.failures.policy import Policy
 from walrusmq.client.offsets.counting import find_times
 from walrusmq.client.offsets.lookups import find_offsets
-from walrusmq.faststream.options import pick, refuse
+from walrusmq.faststream.options import has_stated_policy, pick, refuse
+from walrusmq.faststream.redelivery import Handout, Redelivery
 from walrusmq.runtime.timing import clocks
 
 CONSUMER = (
@@ -56,11 +60,19 @@ class MarkHandled(BaseMiddleware[Any, Any]):
         if (message := self._find_own_message()) is not None:
             message.consumer.begin_handling(message)
 
-    async def after_processed(self, exc_type: type[BaseException] | None = None, *_: Any, **__: Any) -> bool:
-        if (message := self._find_own_message()) is not None:
-            HANDLING.set(None)
-            if exc_type is None or issubclass(exc_type, Exception):
-                message.consumer.mark_handled(message)
+    async def after_processed(
+        self, exc_type: type[BaseException] | None = None, exc_val: BaseException | None = None, *_: Any, **__: Any
+    ) -> bool:
+        if (message := self._find_own_message()) is None:
+            return False
+
+        HANDLING.set(None)
+        subscriber = self.context.get_local("handler_")
+        if not _is_failure(exc_val) or has_stated_policy(subscriber):
+            if exc_val is None or isinstance(exc_val, Exception):
+                message.consumer.note_success(message)
+        elif subscriber.running:  # otherwise the shutdown may have caused the failure, and the group gets it again
+            await message.consumer.note_failure(message, exc_val)
         return False
 
     def _find_own_message(self) -> Any:
@@ -69,10 +81,16 @@ class MarkHandled(BaseMiddleware[Any, Any]):
         return message if is_own and self.context.get_local("handler_") is not None else None
 
 
+def _is_failure(error: BaseException | None) -> bool:
+    """With FastStream's own exceptions, a handler states its answer. A message that no filter takes isn't wanted."""
+    is_answer = isinstance(error, (IgnoredException, SubscriberNotFound)) and not isinstance(error, NackMessage)
+    return isinstance(error, Exception) and not is_answer
+
+
 class ConsumerDriver:
     """Reads for one subscriber."""
 
-    def __init__(self, connection: dict[str, Any], **options: Any) -> None:
+    def __init__(self, connection: dict[str, Any], policy: Policy, **options: Any) -> None:
         refuse('auto_offset_reset="none"', options["auto_offset_reset"] == "none")
 
         translated = {
@@ -94,6 +112,9 @@ class ConsumerDriver:
         self._consumer: Consumer[Any, Any] = Consumer()
 
         self._connection = connection
+        self._policy = policy
+        self._redelivery: Redelivery | None = None
+        self._resources = contextlib.AsyncExitStack()
         self._is_started = False
         self._polled_at_ms: dict[TopicPartition, int] = {}
 
@@ -124,18 +145,44 @@ class ConsumerDriver:
         if self._partitions:
             await self._consumer.assign(map(Place._make, self._partitions))
 
+        group = self._options["group"]
+        letters = open_dead_letters(
+            self._connection,
+            self._policy.dead_letter,
+            self._consumer._subscription,
+            group=group,
+            may_be_retry_topic=False,
+        )
+        dead_letters = await self._resources.enter_async_context(letters)
+        reader = self._consumer._require_reader()
+        self._redelivery = Redelivery(reader, self._policy, dead_letters, has_group=group is not None)
+
     async def stop(self) -> None:
-        await self._consumer.close()
+        async with self._resources:
+            await self._consumer.close()
 
     def begin_handling(self, message: Any) -> None:
         """Note that the present task calls a handler. With ``max_workers``, that isn't the task which reads."""
         HANDLING.set(message)
         self._consumer._note_reader()
+        if message.handout is not None:
+            message.handout.attempt_at = clocks.steady_s()
 
-    def mark_handled(self, message: Any) -> None:
+    def note_success(self, message: Any) -> None:
+        """Note that the handler of a message has ended, and that the message shall not come again."""
+        self._mark_handled(message)
+        if message.handout is not None and self._redelivery is not None:
+            self._redelivery.note_success(message.handout)
+
+    async def note_failure(self, message: Any, error: BaseException) -> None:
+        """Let a message come again, or make it a dead letter."""
+        if self._redelivery is not None and await self._redelivery.note_failure(message.handout, error):
+            self._mark_handled(message)
+
+    def _mark_handled(self, message: Any) -> None:
         """Let the automatic commits cover a message, or the batch that it ends."""
-        if message.end_loan is not None:
-            message.end_loan()
+        if message.handout is not None and message.handout.end_loan is not None:
+            message.handout.end_loan()
         elif self._commits_automatically and (reader := self._consumer._reader) is not None:
             reader.progress.finish()
 
@@ -143,41 +190,60 @@ class ConsumerDriver:
     def _commits_automatically(self) -> bool:
         return self._options["group"] is not None and self._options.get("enable_auto_commit", True)
 
-    def _handed_out(self, record: Record[Any, Any], end_loan: Callable[[], None] | None = None) -> Any:
+    def _as_message(self, record: Record[Any, Any]) -> Any:
         self._polled_at_ms[TopicPartition(record.topic, record.partition)] = clocks.wall_ms()
         message = _converted(record)
         message.consumer = self  # FastStream uses the same attribute for a record's consumer
-        message.end_loan = end_loan
+        message.handout = None
         return message
+
+    def _hand_out(self, records: list[Record[Any, Any]]) -> Handout:
+        """Call this right after the read that has returned the records."""
+        position = self._consumer._position(Place(records[0].topic, records[0].partition))
+        stored = position.unpacked[position.at - len(records) : position.at]
+        handout = Handout(list(map(self._as_message, records)), stored, position, position.epoch)
+        handout.messages[-1].handout = handout
+        return handout
+
+    async def _read[T](self, read: Callable[[], Awaitable[T]]) -> Handout | T:
+        """Only FastStream's own reads get the messages that have failed, not those of a handler."""
+        with _aiokafka_errors(Exception):
+            if self._redelivery is None or HANDLING.get() is not None:
+                return await read()
+            return await self._redelivery.next_or(read)
 
     async def getone(self, *partitions: TopicPartition) -> Any:
         """FastStream calls this for its handlers. With ``max_workers``, it reads on while they run."""
         refuse("reading only some partitions (pause the others)", partitions)
-        with _aiokafka_errors(Exception):
-            record = await self._consumer.getone()
+        found = await self._read(self._consumer.getone)
+        if isinstance(found, Handout):
+            return found.messages[0]
 
+        handout = self._hand_out([found])
         if self._commits_automatically and HANDLING.get() is None:
-            return self._handed_out(record, self._consumer._require_reader().progress.lend())
-        return self._handed_out(record)
+            handout.end_loan = self._consumer._require_reader().progress.lend()
+        return handout.messages[0]
 
     async def getmany(
         self, *partitions: TopicPartition, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[TopicPartition, list[Any]]:
         refuse("reading only some partitions (pause the others)", partitions)
-        with _aiokafka_errors(Exception):
-            found = await self._consumer.getmany(timeout_ms=timeout_ms, max_records=max_records or self._max_records)
-        return {TopicPartition(*where): list(map(self._handed_out, records)) for where, records in found.items()}
+        read = partial(self._consumer.getmany, timeout_ms=timeout_ms, max_records=max_records or self._max_records)
+        found = await self._read(read)
+
+        handouts = [found] if isinstance(found, Handout) else map(self._hand_out, found.values())
+        return {TopicPartition(*handout.position.where): list(handout.messages) for handout in handouts}
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         with contextlib.suppress(Closed):
             async for record in self._consumer:
-                yield self._handed_out(record)
+                yield self._as_message(record)
 
     async def commit(self, offsets: dict[TopicPartition, Any] | None = None) -> None:
         self._require_group()
         if offsets is None:
             if (message := self._find_callers_message()) is not None:
-                self.mark_handled(message)
+                self._mark_handled(message)
             with _aiokafka_errors():
                 await self._consumer.commit()
             return

@@ -11,6 +11,7 @@ from walrusmq.client.consumer.attempts import Attempts, Outcome
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.retries import Retries
 from walrusmq.client.consumer.window import Item
+from walrusmq.client.failures.policy import Policy
 from walrusmq.runtime.timing import clocks
 
 
@@ -21,7 +22,7 @@ class Bench:
         self.now_s = 0
         self.timers, self.ready, self.numbers = [], [], count()
         self.positions = [Position(TopicPartition("t", number), b"", 0, 0) for number in range(3)]
-        self.attempts = Attempts(None, None, None, None, retries=2, outage_errors=(), dead_letters=object())
+        self.attempts = Attempts(None, None, None, None, Policy.of(retries=2), dead_letters=object())
 
     def call_later(self, delay_s, *call):
         heapq.heappush(self.timers, (self.now_s + delay_s, next(self.numbers), call))

@@ -15,6 +15,7 @@ from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, ShareConsumer, blocking
 from walrusmq.client import ClientError, process_calls
+from walrusmq.client.failures.policy import Policy
 from walrusmq.client.share import processing as share_processing
 from walrusmq.client.share import session
 from walrusmq.client.share.group_configs import ShareConfigs
@@ -176,10 +177,10 @@ async def test_each_way_of_giving_a_job_up_is_logged(walrus, has_own_fields, way
 
 @pytest.mark.parametrize("limit", [2, 5, 10])
 def test_by_default_a_job_waits_for_a_minute_before_its_last_delivery(limit):
-    rules = Rules.of(1, share_processing.DEFAULT_RETRY_DELAY_MS, None, 0)
+    rules = Policy.of(retries=None)
     delays = [rules.delay_s(count, limit) for count in range(1, limit)]
     assert (delays == sorted(delays), delays[-1]) == (True, 60)
-    assert Rules.of(1, 10, None, 0).delay_s(4, 5) == 0.08
+    assert Policy.of(retries=None, retry_delay_ms=10).delay_s(4, 5) == 0.08
 
 
 @pytest.mark.slow
@@ -440,7 +441,7 @@ async def test_a_last_delivery_that_fails_just_before_the_end_counts_only_after_
 async def test_a_last_delivery_waits_for_a_handler_and_logs_only_a_long_wait(event, event_s, lines, caplog):
     wakeup = asyncio.Event()
     fetcher = SimpleNamespace(failure=None, wakeup=wakeup, notify=wakeup.set)
-    call = Worker(fetcher, None, Rules.of(2, 0, 0, 0), idle_s=0, has_threads=False)
+    call = Worker(fetcher, None, Rules.of(2, 0, Policy.of()), idle_s=0, has_threads=False)
     call._running["a handler"] = "a job"
     call._name_running = lambda: "a job"
     waiting = asyncio.create_task(call._make_way())

@@ -12,7 +12,7 @@ from support.external.plain_messages import plain, response
 from support.external.scripted_cluster import ADDRESS, ScriptedCluster
 
 from walrusmq.client import BrokerError, Closed, ConnectError, NotAcknowledged, ShareConsumer, Unreadable
-from walrusmq.client.share.processing import Rules
+from walrusmq.client.failures.policy import Policy
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Record, encode_batch
 
@@ -572,9 +572,9 @@ async def test_the_limit_of_another_broker_is_looked_up_once_a_minute(queue, cap
 def test_a_retrys_delay_doubles_and_outlasts_an_outage_before_the_last_delivery(
     retry_delay_ms, outage_ms, limit, delays_s
 ):
-    rules = Rules.of(1, retry_delay_ms, outage_ms, 0)
+    rules = Policy.of(retries=None, retry_delay_ms=retry_delay_ms, outage_ms=outage_ms)
     assert [rules.delay_s(count, limit) for count in range(1, limit)] == pytest.approx(delays_s)
-    assert Rules.of(1, 1, 1, 1).delay_s(5000, 10_000) == 10
+    assert Policy.of(retries=None, retry_delay_ms=1, outage_ms=1).delay_s(5000, 10_000) == 10
 
 
 @pytest.mark.traceback

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -12,22 +12,12 @@ from walrusmq.client.consumer.dead_letters import GIVEN_UP, DeadLetters, latest_
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.window import Item, Window
 from walrusmq.client.enqueued import Enqueued
-from walrusmq.client.handlers import (
-    described,
-    described_with_cause,
-    find_cause,
-    is_only_caused_by,
-    is_own_cancellation,
-    is_records_fault,
-    require_awaitable,
-    warn_with_traceback,
-)
+from walrusmq.client.failures.policy import Policy, Verdict
+from walrusmq.client.handlers import described, is_own_cancellation, is_records_fault, require_awaitable
 from walrusmq.client.process_calls import STREAK_S, ProcessCall, workplace_of
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
 from walrusmq.runtime.timing import clocks
-
-type ErrorTypes = type[Exception] | Iterable[type[Exception]]
 
 CURRENT_RECORD: ContextVar[Record | None] = ContextVar("current record", default=None)
 """The record whose handler is calling, also through a task or a thread that it has started."""
@@ -64,14 +54,6 @@ class Streak:
     """Whether the results of the earlier items were stored before the attempt at `item` began."""
 
 
-def check_error_types(given: ErrorTypes) -> tuple[type[Exception], ...]:
-    """Return ``outage_errors`` as a tuple. Raises TypeError."""
-    types = tuple(given) if isinstance(given, Iterable) else (given,)
-    if not all(isinstance(each, type) and issubclass(each, Exception) for each in types):
-        raise TypeError(f"outage_errors takes classes of exceptions, such as ConnectionError, not {given!r}")
-    return types
-
-
 @dataclass(slots=True)
 class Attempts:
     """The user's handler, and the rules for its failures."""
@@ -80,19 +62,14 @@ class Attempts:
     deserializers: Deserializers
     tracer: Tracer | None
     group: str | None
-    retries: int
-    outage_errors: tuple[type[Exception], ...]
+    policy: Policy
     dead_letters: DeadLetters | None = None
     is_cancelled: bool = False
     """Whether the handlers have been cancelled. Whatever they return or raise then, their records aren't handled."""
-    outage: str = ""
-    """The text of the latest of the ``outage_errors``."""
-    is_outage_by_cause: bool = False
-    """Whether the handler has raised another error ``from`` it."""
 
     def is_last_next(self, item: Item) -> bool:
         """Whether one more failure makes a dead letter of the item."""
-        return self.dead_letters is not None and item.failures >= self.retries
+        return self.dead_letters is not None and item.failures + 1 >= self.policy.count_attempts()
 
     @property
     def has_retry_topic(self) -> bool:
@@ -156,14 +133,12 @@ class Attempts:
                 return
 
     async def _handle_failure(self, item: Item, error: BaseException, call: ProcessCall) -> Outcome:
-        if (cause := find_cause(error, self.outage_errors)) is not None:
-            self.outage = described_with_cause(error, cause)
-            self.is_outage_by_cause = is_only_caused_by(error, self.outage_errors)
+        verdict = self.policy.judge(item, error, self.policy.count_attempts())
+        if verdict is Verdict.OUTAGE:
             return Outcome.OUTAGE
 
-        item.failures += 1
         is_passed_on = item.fills_gap and self.has_retry_topic
-        may_retry = item.failures <= self.retries and not is_passed_on
+        may_retry = verdict is Verdict.RETRY and not is_passed_on
         if not may_retry and self.dead_letters is None:
             if isinstance(error, asyncio.CancelledError):  # raising that would end the caller's task in silence
                 raise RuntimeError(f"the handler of {item} has awaited something that was cancelled") from error
@@ -185,16 +160,5 @@ class Attempts:
             return Outcome.FAILED
 
         assert self.dead_letters is not None
-        warn_with_traceback(log, f"giving up {item}", error)
-
-        text = described(error)
-        if reason := self.dead_letters.why_not_again(item.record):
-            log.error("handling %s failed, and the record stays in that topic, since %s: %r", item, reason, text)
-            return Outcome.GIVEN_UP
-
-        await self.dead_letters.send(item.record, text)
-        if self.dead_letters.is_last_round(item.record):
-            log.error("handling %s failed for good, and the record stays in that topic for `redrive`: %r", item, text)
-        else:
-            log.error("handling %s failed, and the record was sent to %s: %r", item, self.dead_letters.topic, text)
+        await self.dead_letters.give_up(item.record, error)
         return Outcome.GIVEN_UP

@@ -1,7 +1,6 @@
 """The consumer: reads records from topics, and tracks its position in each partition."""
 
 import asyncio
-import contextlib
 import logging
 import re
 import ssl
@@ -11,8 +10,8 @@ from functools import cache, partial
 from types import TracebackType
 from typing import Any, Literal, Self
 
-from walrusmq.client.consumer.attempts import CURRENT_RECORD, Attempts, ErrorTypes, check_error_types
-from walrusmq.client.consumer.dead_letters import DeadLetters
+from walrusmq.client.consumer.attempts import CURRENT_RECORD, Attempts
+from walrusmq.client.consumer.dead_letters import open_dead_letters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.dispatcher import Dispatcher, Rules
 from walrusmq.client.consumer.fetcher import Fetcher
@@ -32,6 +31,7 @@ from walrusmq.client.consumer.transactional_offsets import Consumed
 from walrusmq.client.consumer.window import LANE_OF
 from walrusmq.client.enqueued import notes_reader
 from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
+from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
@@ -45,7 +45,6 @@ from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.process_calls import ProcessCalls
-from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer, for_client
 
@@ -77,7 +76,7 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
             them.
         *topics: The topics to read, each as a separate argument.
         pattern: Also read the topics whose whole names match this regular expression, including topics that are created
-            later.
+            later. It never matches internal topics, or a queue's dead letters in ``dlq.share.*``.
         group: The consumer group to join. Without a group, the consumer reads all partitions and commits nothing.
         group_protocol: ``"classic"``, or ``"consumer"`` for the protocol of KIP-848. ``"auto"`` chooses ``"consumer"``
             if the broker supports it, unless you set ``assignors``, ``session_timeout_ms`` or ``group_instance_id``.
@@ -474,8 +473,10 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         concurrency: int = 1,
         order: str = "key",
         retries: int = 0,
-        dead_letter: str | None = None,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
+        outage_ms: int | None = None,
         outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
         until: str | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
@@ -484,9 +485,11 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         Records with the same key are handled in order, and so are the keyless records of a partition.
         ``order="partition"`` keeps all records of a partition in order, and ``"none"`` keeps no order.
 
-        If ``handle`` raises, it is retried up to ``retries`` times. Then the record is sent to the topic
-        ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
-        is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
+        If ``handle`` raises, it is retried up to ``retries`` times. The first pause is ``retry_delay_ms``, and the
+        pauses double up to ten seconds. With ``outage_ms``, they grow to that instead. Then the record is sent to the
+        topic ``dead_letter``, with headers that say where it came from, which group failed, and why. Without such a
+        topic, the error is raised here. Only what was handled is committed, and the next call begins there. So no
+        record is skipped.
 
         If the consumer also reads ``dead_letter``, a record that fails there again stays there. But if it names that
         topic, and not just its pattern matches it, it is a retry topic: a record is sent to it up to 20 times,
@@ -505,23 +508,27 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         ...     await consumer.process(greet, concurrency=32, retries=3, until="end")
         hello, b'hello'
         """
-        if order not in LANE_OF or concurrency < 1 or retries < 0:
-            raise ValueError(
-                f"order must be one of {', '.join(LANE_OF)}; concurrency must be at least 1, retries at least 0"
-            )
+        if order not in LANE_OF or concurrency < 1:
+            raise ValueError(f"order must be one of {', '.join(LANE_OF)}; concurrency must be at least 1")
         if not stop_timeout_ms >= 0:
             raise ValueError(f"stop_timeout_ms can't be negative, but is {stop_timeout_ms}")
         if until is not None:
             _check_until(until)
         check_handler(handle)
-        outage_errors = check_error_types(outage_errors)
+        policy = Policy.of(
+            retries=retries,
+            retry_delay_ms=retry_delay_ms,
+            outage_ms=outage_ms,
+            outage_errors=outage_errors,
+            dead_letter=dead_letter,
+        )
 
         reader = self._begin_read()
         self._cluster.check_caller()
         if self._member is not None:
             reader.progress.repeat_unfinished()
 
-        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, retries, outage_errors)
+        attempts = Attempts(handle, self._deserializers, self._tracer, self._group_id, policy)
         rules = Rules(
             concurrency=concurrency,
             order=order,
@@ -531,17 +538,17 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         )
         dispatcher = Dispatcher(reader, attempts, rules)
 
-        async with contextlib.AsyncExitStack() as stack:
-            stack.enter_context(self._calls.track(dispatcher))
-            if dead_letter is not None:
-                producer = await stack.enter_async_context(Producer(**self._connecting))
-                attempts.dead_letters = DeadLetters(producer, dead_letter, self._subscription, reader.fetcher.positions)
+        letters = open_dead_letters(
+            self._connecting, dead_letter, self._subscription, reader.fetcher.positions, group=self._group_id
+        )
 
-            try:
-                await dispatcher.run(self._closing)
-            except Unreadable as error:
-                self._note_unreadable(error)
-                raise
+        with self._calls.track(dispatcher):
+            async with letters as attempts.dead_letters:
+                try:
+                    await dispatcher.run(self._closing)
+                except Unreadable as error:
+                    self._note_unreadable(error)
+                    raise
 
     def _note_unreadable(self, error: Unreadable) -> None:
         assert self._reader is not None

@@ -1,19 +1,23 @@
-"""Sends the records that `Consumer.process` gives up, so that they last long enough to be sent back."""
+"""Sends the records that ``process`` gives up, so that they last long enough to be sent back."""
 
 import asyncio
 import logging
 import math
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager
+from typing import Any
 
+from walrusmq.client.configs import TOPIC, configs_in, describe_request
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.errors import ClientError
+from walrusmq.client.failures.new_topic import CLEANUP, RETENTION, create_if_missing
+from walrusmq.client.handlers import described, warn_with_traceback
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
 from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.backoff import doubling_pauses_s
 
-RETENTION = "retention.ms"
 MAX_USED_SHARE = 0.1
 """A dead letter keeps its record's timestamp only while that costs at most this part of the retention."""
 ASSUMED_RETENTION_MS = 86_400_000
@@ -29,6 +33,7 @@ LAST_WAIT_S = 10.0
 MAX_DIGITS = 19
 
 ORIGIN = "dead-letter-topic"
+GROUP = "dead-letter-group"
 RETRY_AT = "dead-letter-retry-at"
 """When a copy in a retry topic gets its attempt, in ms since 1970. The last has `GIVEN_UP`."""
 GIVEN_UP = "dead-letter-given-up"
@@ -45,12 +50,18 @@ class DeadLetters:
         topic: str,
         subscription: Subscription | None = None,
         assigned: Collection[TopicPartition] = (),
+        *,
+        group: str | None = None,
+        may_be_retry_topic: bool = True,
     ) -> None:
         """``assigned`` is a live view of the consumer's partitions."""
         self.topic = topic
+        self._group = group
         self._subscription = subscription or Subscription((), None)
         self._assigned = assigned
         self._is_matched = self._subscription.is_only_matched(topic)
+        self._is_final = self._is_matched or not may_be_retry_topic
+        """Whether a record that fails in this topic stays there."""
         self._producer = producer
         self._retention_ms: float = ASSUMED_RETENTION_MS
         self._looked_up_at = -math.inf
@@ -60,12 +71,14 @@ class DeadLetters:
 
     def is_copy(self, record: Record) -> bool:
         """Whether a record has been read from the consumer's own retry topic."""
-        return record.topic == self.topic and not self._is_matched
+        return record.topic == self.topic and not self._is_final
 
     def why_not_again(self, record: Record) -> str:
         """Why a record that has been in this topic isn't sent to it once more. Empty if it is to be sent."""
         if record.topic == self.topic and self._is_matched:
             return "it is the dead-letter topic, which the consumer's pattern matches too"
+        if record.topic == self.topic and self._is_final:
+            return "it is the dead-letter topic"
 
         rounds = self._count_rounds(record)
         if record.topic == self.topic:
@@ -89,6 +102,8 @@ class DeadLetters:
 
     def is_retry_topic(self) -> bool:
         """Whether the consumer gives the records in this topic further attempts."""
+        if self._is_final:
+            return False
         if self._subscription.names or self._subscription.pattern:
             return self.topic in self._subscription.names
         return any(where.topic == self.topic for where in self._assigned)
@@ -120,6 +135,22 @@ class DeadLetters:
         by_our_clock_s = seen_at + _planned_wait_s(self._count_rounds(copy)) - now
         return max(0.0, min(int(text) / 1000 - clocks.wall_s(), by_our_clock_s))
 
+    async def give_up(self, record: Record, error: BaseException) -> None:
+        """Log a record's last failure, and make it a dead letter unless it is one. Raises a ClientError."""
+        name = f"{record.topic}-{record.partition} at offset {record.offset}"
+        warn_with_traceback(log, f"giving up {name}", error)
+
+        text = described(error)
+        if reason := self.why_not_again(record):
+            log.error("handling %s failed, and the record stays in that topic, since %s: %r", name, reason, text)
+            return
+
+        await self.send(record, text)
+        if self.is_last_round(record):
+            log.error("handling %s failed for good, and the record stays in that topic for `redrive`: %r", name, text)
+        else:
+            log.error("handling %s failed, and the record was sent to %s: %r", name, self.topic, text)
+
     async def send(self, record: Record, error: str) -> None:
         """Raises a ClientError."""
         origin = {
@@ -128,9 +159,13 @@ class DeadLetters:
             "dead-letter-offset": str(record.offset),
             "dead-letter-error": error,
         }
+        if self._group is not None:
+            origin[GROUP] = self._group
+
+        await self._prepare_topic(record.topic)
 
         timestamp_ms = record.timestamp if record.timestamp >= 0 else None
-        if timestamp_ms is not None and await self._is_too_old(timestamp_ms):
+        if timestamp_ms is not None and self._is_too_old(timestamp_ms):
             origin["dead-letter-timestamp"] = str(int(timestamp_ms))
             timestamp_ms = None
 
@@ -140,28 +175,47 @@ class DeadLetters:
         headers = [*record.headers, *origin.items()]
         await self._producer.send(self.topic, record.value, key=record.key, headers=headers, timestamp_ms=timestamp_ms)
 
-    async def _is_too_old(self, timestamp_ms: int) -> bool:
-        async with self._looking_up:
-            if clocks.steady_s() - self._looked_up_at >= LOOKUP_S:
-                await self._look_up_retention()
-                self._looked_up_at = clocks.steady_s()
-
+    def _is_too_old(self, timestamp_ms: int) -> bool:
         return clocks.wall_s() * 1000 - timestamp_ms > MAX_USED_SHARE * self._retention_ms
 
-    async def _look_up_retention(self) -> None:
-        from walrusmq.client.configs import TOPIC, configs_in, describe_request
+    async def _prepare_topic(self, origin: str) -> None:
+        async with self._looking_up:
+            if clocks.steady_s() - self._looked_up_at < LOOKUP_S:
+                return
 
+            producer = self._producer
+            sources = {origin, *self._subscription.topics, *(where.topic for where in self._assigned)} - {self.topic}
+            await create_if_missing(producer._cluster, self.topic, sources, producer._accumulator.timeout_s)
+            await self._look_up_configs()
+            self._looked_up_at = clocks.steady_s()
+
+    async def _look_up_configs(self) -> None:
         cluster = self._producer._cluster
         try:
             await cluster.topic(self.topic, create=True)
-            response = await cluster.ask(describe_request(TOPIC, self.topic, [RETENTION]))
-            config = configs_in(response, f"the settings of {self.topic}").get(RETENTION)
+            response = await cluster.ask(describe_request(TOPIC, self.topic, [RETENTION, CLEANUP]))
+            configs = configs_in(response, f"the settings of {self.topic}")
         except ClientError as error:
             log.info("the retention of %s is unknown: %s", self.topic, error)
             return
 
-        if config is not None and config.value is not None:
+        if CLEANUP in configs and "compact" in (configs[CLEANUP].value or ""):
+            log.warning("%s is compacted, so it keeps only the last dead letter of each key", self.topic)
+        if (config := configs.get(RETENTION)) is not None and config.value is not None:
             self._retention_ms = int(config.value) if int(config.value) >= 0 else math.inf
+
+
+@asynccontextmanager
+async def open_dead_letters(
+    connecting: Mapping[str, Any], topic: str | None, *consumer: Any, **options: Any
+) -> AsyncIterator[DeadLetters | None]:
+    """A `DeadLetters` with a producer of its own, which takes the other arguments. None without a topic."""
+    if topic is None:
+        yield None
+        return
+
+    async with Producer(**connecting) as producer:
+        yield DeadLetters(producer, topic, *consumer, **options)
 
 
 def origins_of(record: Record) -> list[str]:

@@ -155,5 +155,5 @@ class Deserializers:
             if value is not None and self._value is not None:
                 value = self._loading_value(value, headers) if self._loading_value else self._value(value)
         except Exception as error:
-            raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}") from error
+            raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}", record) from error
         return tuple.__new__(Record, (topic, partition, offset, timestamp, key, value, headers))

@@ -305,6 +305,11 @@ class Position:
         return bool(self._unhandled)
 
     @property
+    def unfinished_count(self) -> int:
+        """How many records from `begin` aren't finished."""
+        return len(self._unhandled)
+
+    @property
     def is_in_progress(self) -> bool:
         """Whether records that were handed out haven't been handled yet."""
         return bool(self.hand or self.claims or self._unhandled)

@@ -152,11 +152,11 @@ class HandedRecords:
         self._claims[self.holder] = Claim(positions, self.read_at)
 
     def lend(self) -> Callable[[], None]:
-        """Make a loan of the one record that has just been handed out. Returns the function that marks it handled."""
+        """Make a loan of the records that have just been handed out. Returns the function that marks them handled."""
         position = self.position
-        assert position is not None and position.hand == 1  # noqa: PT018
+        assert position is not None and position.hand  # noqa: PT018
 
-        loan = Loan(position, position.epoch, position.unpacked[position.at - 1].offset, clocks.steady_s())
+        loan = Loan(position, position.epoch, position.unpacked[position.at - position.hand].offset, clocks.steady_s())
         position.hand = 0
         position.begin(loan.offset)
         self._loans.add(loan)

@@ -15,6 +15,8 @@ LISTING_S_PER_PARTITION = 0.005
 """A pattern needs the list of all topics. The larger the cluster, the less often it is fetched."""
 GONE_S = 10.0
 """A matching topic is dropped only once it has been missing for this long, because a lagging node may not list it."""
+QUEUES_DEAD_LETTERS = "dlq.share."
+"""The broker copies failed jobs to these topics unasked. A pattern that matched them would get such a job twice."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -43,7 +45,12 @@ class Subscription:
 
     def is_only_matched(self, topic: str) -> bool:
         """Whether the pattern matches a topic that isn't named."""
-        return topic not in self.names and self.pattern is not None and self.pattern.fullmatch(topic) is not None
+        return topic not in self.names and self._matches(topic)
+
+    def _matches(self, topic: str) -> bool:
+        if self.pattern is None or topic.startswith(QUEUES_DEAD_LETTERS):
+            return False
+        return self.pattern.fullmatch(topic) is not None
 
     async def match(self, cluster: Cluster) -> bool:
         """Look for topics that match. Returns whether they have changed. Raises a ClientError."""
@@ -61,7 +68,7 @@ class Subscription:
 
         before = self.topics
         listed = (topic.name for topic in response.topics if topic.name is not None and not topic.is_internal)
-        self._seen_at.update(dict.fromkeys(filter(self.pattern.fullmatch, listed), now))
+        self._seen_at.update(dict.fromkeys(filter(self._matches, listed), now))
         self._seen_at = {name: seen_at for name, seen_at in self._seen_at.items() if now - seen_at < GONE_S}
 
         if new := self.topics - before:

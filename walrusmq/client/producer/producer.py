@@ -9,9 +9,10 @@ from math import floor
 from types import TracebackType
 from typing import Any, Self
 
+from walrusmq.client.consumer.progress import current_holder
 from walrusmq.client.consumer.transactional_offsets import Consumed, GroupConsumer, GroupOffsets, send_back
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
-from walrusmq.client.enqueued import READERS, Enqueued, Span
+from walrusmq.client.enqueued import READERS, Enqueued, Readers, Span
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.client_clock import client_clock
@@ -269,7 +270,8 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
         to leave.
 
         If the caller reads from a consumer group, that group's commits wait until the record is stored. If it fails,
-        they stop until you check its delivery.
+        they stop until you check its delivery, or enqueue it again after `flush` has raised its error. A share
+        consumer's `accept` waits in the same way.
 
         >>> async with Producer("localhost:9092") as producer:
         ...     deliveries = [await producer.enqueue("logs", f"line {number}") for number in range(1000)]
@@ -329,7 +331,7 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
             batch.span.end = delivery.index
         batch.readers = readers
         batch.span = None
-        if readers and self._transactions is None:
+        if isinstance(readers, Readers) and self._transactions is None:
             assert self._sender is not None, "a record was accepted"
             batch.span = Span(delivery, readers, self._sender.send_now)
         return delivery
@@ -490,8 +492,16 @@ class Producer[SentK = bytes | str, SentV = bytes | str](AsyncioOnly):
         sender = self._own_sender()
         if sender.failure is None:
             await sender.drain()
+
+        losses = self._accumulator.losses
+        readers = READERS.get()
         if (error := self._accumulator.pop_unreported() or sender.failure) is not None:
+            if isinstance(readers, Readers):
+                readers.note_failed_flush(current_holder(), losses)
             raise error
+
+        if isinstance(readers, Readers):
+            readers.note_flush(current_holder())
 
     @asynccontextmanager
     async def transaction(self, *consumers: GroupConsumer) -> AsyncIterator[None]:

@@ -4,16 +4,18 @@ import asyncio
 import logging
 import math
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
-from functools import cache
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from functools import cache, partial
 from types import TracebackType
 from typing import Any, Literal, Self
 
 from walrusmq.client.admin.share_groups import find_positions
+from walrusmq.client.consumer.dead_letters import open_dead_letters
 from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
 from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
 from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.subscription import Subscription
+from walrusmq.client.enqueued import Enqueued, notes_reader
 from walrusmq.client.errors import (
     AsyncioOnly,
     ClientError,
@@ -23,6 +25,7 @@ from walrusmq.client.errors import (
     Unreadable,
     check_positive,
 )
+from walrusmq.client.failures.policy import DEFAULT_RETRY_DELAY_MS, ErrorTypes, Policy
 from walrusmq.client.handlers import (
     DEFAULT_STOP_TIMEOUT_MS,
     check_handler,
@@ -38,8 +41,9 @@ from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
 from walrusmq.client.share.member import ShareMember
-from walrusmq.client.share.processing import DEFAULT_RETRY_DELAY_MS, Handler, Rules, Worker
+from walrusmq.client.share.processing import Handler, Rules, Worker
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Job, ShareRecord, with_lock
+from walrusmq.client.share.results import Results
 from walrusmq.client.share.session import Acknowledgement
 from walrusmq.client.tracing import Tracer, for_client
 from walrusmq.runtime.timing import clocks
@@ -126,20 +130,24 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         if isolation_level is not None:
             isolation_of(isolation_level)
 
-        self._cluster = Cluster(
-            bootstrap_servers,
-            client_id=client_id,
-            request_timeout_ms=request_timeout_ms,
-            ssl_context=ssl_context,
-            sasl_mechanism=sasl_mechanism,
-            sasl_plain_username=sasl_plain_username,
-            sasl_plain_password=sasl_plain_password,
-            sasl_oauth_token_provider=sasl_oauth_token_provider,
-        )
+        if isinstance(bootstrap_servers, Iterator):  # it is read more than once
+            bootstrap_servers = list(bootstrap_servers)
+        self._connecting: dict[str, Any] = {
+            "bootstrap_servers": bootstrap_servers,
+            "request_timeout_ms": request_timeout_ms,
+            "client_id": client_id,
+            "ssl_context": ssl_context,
+            "sasl_mechanism": sasl_mechanism,
+            "sasl_plain_username": sasl_plain_username,
+            "sasl_plain_password": sasl_plain_password,
+            "sasl_oauth_token_provider": sasl_oauth_token_provider,
+        }
+        self._cluster = Cluster(**self._connecting)
 
         self._group = group
         self._configs = ShareConfigs(self._cluster, group, auto_offset_reset, isolation_level)
-        self._member = ShareMember(self._cluster, group, Subscription(topics, None).names, self._configs.apply)
+        self._subscription = Subscription(topics, None)
+        self._member = ShareMember(self._cluster, group, self._subscription.names, self._configs.apply)
 
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._deserializers = Deserializers(
@@ -151,6 +159,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         self._heartbeats: asyncio.Task[None] | None = None
         self._failures: list[FailedAcknowledgement] = []
         self._failure_count = 0
+        self._results = Results(self._end_accept)
         self._calls = ProcessCalls()
         self._closing = asyncio.Lock()
         self._is_closed = False
@@ -228,12 +237,19 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
                 if self._fetcher is not None:
                     self._fetcher.end(Closed("the consumer is closed"))
                     self._calls.cut_short()
+                    await self._end_accepts()
                     if self._heartbeats is not None:
                         self._heartbeats.cancel()
                     await self._fetcher.close(Closed("the consumer is closed"))
                 await self._member.leave()
             finally:
                 await self._cluster.close()
+
+    async def _end_accepts(self) -> None:
+        try:
+            await self._results.wait_for_all(self._cluster.request_timeout_s)
+        finally:
+            self._results.close()
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -257,11 +273,13 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
             yield records[0]
             read_ahead.note(1, clocks.steady_s() - handed_at)
 
+    @notes_reader
     async def getone(self) -> ShareRecord[K, V]:
         """Wait for a record, and return it. If it can't be read, it is released, and Unreadable is raised."""
         self._calls.loops.warn_of_ignoring("getone()")
         return (await self._read(1))[0]
 
+    @notes_reader
     async def getmany(
         self, *, timeout_ms: float = 0, max_records: int = DEFAULT_MAX_RECORDS
     ) -> dict[TopicPartition, list[ShareRecord[K, V]]]:
@@ -293,6 +311,10 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         while records := await self._read(max_records, idle_s=idle_s, is_stopped=is_stopped):
             yield records
 
+    def _note_reader(self) -> None:
+        """Let `accept` wait for what the present task or thread enqueues. Any thread may call this."""
+        self._results.begin_read()
+
     async def _read(
         self,
         max_records: int,
@@ -312,6 +334,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
                 await self._load_schemas(taken)
             records = self._present_all(taken)
 
+        self._results.hand_out(record._lock for record in records if record._lock is not None)
         if self._tracer is not None:
             for own in _by_partition(records).values():
                 self._tracer.receive(own, self._group)
@@ -368,7 +391,11 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
             raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
-        """Mark the record as done. Acknowledgements are sent in the background, and `commit` waits for them."""
+        """Mark the record as done. Acknowledgements are sent in the background, and `commit` waits for them.
+
+        This one is sent once the records that you have passed to `Producer.enqueue` since the read are stored. If one
+        of them fails, and you don't check its delivery, the record is released instead.
+        """
         self._acknowledge(record, AcknowledgeType.ACCEPT)
 
     def release(self, record: ShareRecord[K, V]) -> None:
@@ -389,10 +416,10 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
 
     def _acknowledge(self, record: ShareRecord[K, V], ack_type: AcknowledgeType) -> None:
         self._cluster.check_caller()
-        self._send_answer(self._note_answer(record, ack_type), ack_type)
+        self._note_answer(record, ack_type)()
 
-    def _note_answer(self, record: ShareRecord[K, V], ack_type: AcknowledgeType) -> AcquisitionLock:
-        """Check an answer or a renewal. Any thread may call this."""
+    def _note_answer(self, record: ShareRecord[K, V], ack_type: AcknowledgeType) -> Callable[[], None]:
+        """Check an answer or a renewal, in any thread. Returns the function that sends it, in the client's thread."""
         self._open()
         lock: AcquisitionLock | None = getattr(record, "_lock", None)
         if lock is None or lock.session.member_id != self._member.member_id:
@@ -401,9 +428,31 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         earlier = lock.answer if lock.ack_type is None else lock.ack_type
         if earlier is not None:
             raise ValueError(f"the record of {lock} already has its answer: {earlier.name.lower()}")
-        if ack_type is not AcknowledgeType.RENEW:
-            lock.answer = ack_type
-        return lock
+        if ack_type is AcknowledgeType.RENEW:
+            return partial(self._send_answer, lock, ack_type)
+
+        lock.answer = ack_type
+        unsettled = self._results.find_unsettled(lock) if ack_type is AcknowledgeType.ACCEPT else []
+        if unsettled:
+            return partial(self._accept_after, lock, unsettled)
+
+        lock.results = None
+        return partial(self._send_answer, lock, ack_type)
+
+    def _accept_after(self, lock: AcquisitionLock, unsettled: list[Enqueued]) -> None:
+        if not self._results.is_closed:  # otherwise another thread has closed the consumer, and released the record
+            self._results.accept_after(lock, unsettled)
+
+    def _end_accept(self, lock: AcquisitionLock, error: ClientError | None) -> None:
+        lock.results = None
+        if error is None:
+            self._send_answer(lock, AcknowledgeType.ACCEPT)
+        elif lock.has_worker:  # `process` treats this as a failure of the handler
+            lock.answer = None
+        else:
+            self._record_failures([Acknowledgement(lock, AcknowledgeType.ACCEPT)], error)
+            lock.is_automatic = True
+            self._send_answer(lock, AcknowledgeType.RELEASE)
 
     def _send_answer(self, lock: AcquisitionLock, ack_type: AcknowledgeType) -> None:
         if lock.ack_type is None and self._fetcher is not None:  # a blocking consumer may have put it back meanwhile
@@ -416,7 +465,9 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         may come again.
         """
         self._cluster.check_caller()
-        await self._open().links.flush()
+        links = self._open().links
+        await self._results.wait_for_all()
+        await links.flush()
         self._raise_failures()
 
     def _record_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
@@ -451,9 +502,12 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         handle: Callable[[ShareRecord[K, V]], Awaitable[object]],
         *,
         concurrency: int = 1,
+        retries: int | None = None,
         retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
-        idle_timeout_ms: int | None = None,
         outage_ms: int | None = None,
+        outage_errors: ErrorTypes = (),
+        dead_letter: str | None = None,
+        idle_timeout_ms: int | None = None,
         stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
         """Call ``handle`` for each record, with up to ``concurrency`` calls running at once, in no particular order.
@@ -463,11 +517,15 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         minute. A failed acknowledgement is logged, and its record may come again. A record on its last delivery runs
         alone, after waiting up to five minutes for the other handlers.
 
-        If ``handle`` raises an Exception, the error is logged, and the record is released for a retry while other
-        records go on. The delay is at least ``retry_delay_ms``, and grows with each delivery. Before the last delivery
-        it is at least ``outage_ms``, so that a shorter outage of your database, say, loses no record. ``outage_ms``
-        defaults to a minute, or to 0 if you lower ``retry_delay_ms``. Anything else that ``handle`` raises, such as
-        SystemExit, is raised here, and its record is put back.
+        If ``handle`` raises an Exception, the error is logged, and the record is retried while other records go on.
+        ``retries``, ``retry_delay_ms``, ``outage_ms``, ``outage_errors`` and ``dead_letter`` mean the same as in
+        `Consumer.process`, but two defaults differ:
+
+        - Without ``retries``, a record gets all deliveries that its group allows. ``outage_ms`` then defaults to a
+          minute, so that a shorter outage makes no dead letter, or to 0 if you lower ``retry_delay_ms``.
+        - Without ``dead_letter``, a record that is given up goes to the group's own dead letters.
+
+        Anything else that ``handle`` raises, such as SystemExit, is raised here, and its record is put back.
 
         This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, and puts their
         records back. In both cases, the handlers get up to ``stop_timeout_ms`` to end. With ``idle_timeout_ms``, this
@@ -482,16 +540,28 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         working on b'dishes'
         """
         check_handler(handle)
-        rules = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms)
+        policy = Policy.of(
+            retries=retries,
+            retry_delay_ms=retry_delay_ms,
+            outage_ms=outage_ms,
+            outage_errors=outage_errors,
+            dead_letter=dead_letter,
+        )
+        rules = Rules.of(concurrency, stop_timeout_ms, policy)
         idle_s = _idle_s(idle_timeout_ms)
         fetcher = self._require_fetching()
         self._cluster.check_caller()
 
-        handler = Handler(handle, self._deserializers, self._tracer, self._group, self._require_fetching)
+        handler = Handler(handle, self._deserializers, self._tracer, self._group, self._require_fetching, self._results)
         worker = Worker(fetcher, handler, rules, idle_s=idle_s, has_threads=self._calls.has_threads)
+        letters = open_dead_letters(
+            self._connecting, dead_letter, self._subscription, group=self._group, may_be_retry_topic=False
+        )
+
         with self._calls.track(worker):
             try:
-                await worker.run(self._closing)
+                async with letters as worker.dead_letters:
+                    await worker.run(self._closing)
                 await fetcher.links.flush()
             finally:
                 self._failures = []

@@ -7,23 +7,27 @@ up its deliveries:
 - A job on its last delivery runs alone. So no other job can crash the worker meanwhile. The only exception is a
   handler that seems to hang.
 - A job that ends unfinished through no fault of its own is *put back*, which doesn't count as a delivery.
+- The worker *holds* a job, and tries it again itself, during an outage and for the retries beyond the group's limit.
 """
 
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable, Collection
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Hashable
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from operator import is_
 from typing import Any, NamedTuple
 
+from walrusmq.client.consumer.dead_letters import DeadLetters
 from walrusmq.client.consumer.deserializers import Deserializers
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
-from walrusmq.client.enqueued import Enqueued, wait_for_spans
-from walrusmq.client.errors import ClientError, check_positive
+from walrusmq.client.enqueued import Enqueued, next_tick, wait_for_spans
+from walrusmq.client.errors import check_positive
+from walrusmq.client.failures.outage import Outage
+from walrusmq.client.failures.policy import Policy, Tries, Verdict
 from walrusmq.client.handlers import (
-    LAST_RETRY_S,
     described,
     is_own_cancellation,
     is_records_fault,
@@ -36,17 +40,13 @@ from walrusmq.client.process_calls import IN_HANDLER, STREAK_S, ProcessCall, wor
 from walrusmq.client.records import Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.records import AcknowledgeType, AcquisitionLock, Job, ShareRecord, with_lock
+from walrusmq.client.share.results import Results, failed_result
 from walrusmq.client.tracing import Tracer
 from walrusmq.runtime.text.plurals import first_few
 from walrusmq.runtime.timing import clocks
 
-DEFAULT_RETRY_DELAY_MS = 100
-DEFAULT_OUTAGE_MS = 60_000
-OUTAGE_GROWTH = 6
-"""Retry delays grow towards ``outage_ms`` by this factor, so that a short outage costs only a short wait."""
-MAX_DOUBLINGS = 20
 MAX_WAITING = 1000
-"""How many failed jobs may wait for their release. No more are fetched then."""
+"""How many failed jobs may wait for their next attempt. No more are fetched then."""
 PROBE_S = 1.0
 """While every job fails, the worker fetches only one job per interval, so that it uses up few deliveries."""
 HUNG_S = 300.0
@@ -64,6 +64,7 @@ class Handler(NamedTuple):
     group: str
     check_consumer: Callable[[], object]
     """Raises if the consumer has been closed."""
+    results: Results
 
 
 @dataclass(slots=True)
@@ -78,31 +79,55 @@ class Streak:
     busy_s: float = 0.0
 
 
+@dataclass(slots=True, eq=False)
+class FailedJob(Tries):
+    """A job whose handler has failed in this delivery."""
+
+    job: Job
+    is_waiting: bool = False
+    """Whether the worker holds it, and its next attempt hasn't begun."""
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether its lock has ended."""
+        lock = self.job[1]
+        return lock.lost is not None or lock.ack_type is not None
+
+    @property
+    def line(self) -> Hashable:
+        """Jobs have no order, so all take turns."""
+        return None
+
+    def __str__(self) -> str:
+        return str(self.job[1])
+
+
 class Rules(NamedTuple):
     """The arguments of ``process``."""
 
     concurrency: int
-    retry_delay_s: float
-    outage_s: float
     stop_timeout_s: float
+    policy: Policy
 
     @classmethod
-    def of(cls, concurrency: int, retry_delay_ms: int, outage_ms: int | None, stop_timeout_ms: int) -> Rules:
-        """Check the arguments, and convert them to seconds. Raises ValueError."""
+    def of(cls, concurrency: int, stop_timeout_ms: int, policy: Policy) -> Rules:
+        """Check the arguments. Raises ValueError."""
         check_positive(concurrency=concurrency)
-        if outage_ms is None:
-            outage_ms = DEFAULT_OUTAGE_MS if retry_delay_ms >= DEFAULT_RETRY_DELAY_MS else 0
-        times = {"retry_delay_ms": retry_delay_ms, "outage_ms": outage_ms, "stop_timeout_ms": stop_timeout_ms}
-        for name, value in times.items():
-            if not value >= 0:
-                raise ValueError(f"{name} can't be negative, but is {value}")
-        return cls(concurrency, retry_delay_ms / 1000, outage_ms / 1000, stop_timeout_ms / 1000)
+        if not stop_timeout_ms >= 0:
+            raise ValueError(f"stop_timeout_ms can't be negative, but is {stop_timeout_ms}")
+        return cls(concurrency, stop_timeout_ms / 1000, policy)
 
-    def delay_s(self, delivery_count: int, limit: int) -> float:
-        """How long a failed job waits for its release. Before its last delivery, that is at least ``outage_s``."""
-        doubled_s = self.retry_delay_s * 2.0 ** min(delivery_count - 1, MAX_DOUBLINGS)
-        outage_delay_s = self.outage_s / float(OUTAGE_GROWTH) ** min(limit - 1 - delivery_count, MAX_DOUBLINGS)
-        return max(min(doubled_s, LAST_RETRY_S), self.retry_delay_s, outage_delay_s)
+    def count_attempts(self, lock: AcquisitionLock) -> int:
+        """How many attempts a job gets."""
+        return self.policy.count_attempts(lock.limit.deliveries)
+
+    def count_held_retries(self, lock: AcquisitionLock) -> int:
+        """How many of them the group has no deliveries for. They all happen in the first delivery."""
+        return max(self.count_attempts(lock) - lock.limit.deliveries, 0)
+
+    def count_earlier_failures(self, lock: AcquisitionLock) -> int:
+        """How many attempts a job has used up before this delivery."""
+        return 0 if lock.delivery_count <= 1 else lock.delivery_count - 1 + self.count_held_retries(lock)
 
 
 class Worker(ProcessCall):
@@ -121,6 +146,7 @@ class Worker(ProcessCall):
         has_threads: bool,
     ) -> None:
         super().__init__(fetcher, rules.stop_timeout_s, has_threads=has_threads)
+        self.dead_letters: DeadLetters | None = None
         self._clock = client_clock()
         self._idle_s = idle_s
         self._handler = handler
@@ -137,6 +163,11 @@ class Worker(ProcessCall):
         A job on its last delivery doesn't wait for them, but stopping the worker does.
         """
         self._waiting: dict[AcquisitionLock, asyncio.TimerHandle] = {}
+        """The failed jobs that wait for their release."""
+        self._held: dict[AcquisitionLock, FailedJob] = {}
+        self._ready: deque[FailedJob] = deque()
+        """The held jobs whose pause is over."""
+        self._outage = Outage(self._make_ready)
         self._is_alone = False
         """Whether the running job is on its last delivery."""
         self._due: Assigned | None = None
@@ -179,6 +210,8 @@ class Worker(ProcessCall):
     async def _advance(self, deadline: float) -> None:
         if self._is_stopping:
             self._end_waits()
+        if self._held:
+            self._held = {lock: failed for lock, failed in self._held.items() if not failed.is_stale}
 
         if self._is_busy and self._is_stopping:
             await self._wait_for_change(deadline)
@@ -189,6 +222,8 @@ class Worker(ProcessCall):
         elif self._is_alone and not self._is_busy:
             await self._fetcher.links.flush()  # the next job may kill the worker
             self._is_alone = False
+        elif self._ready and not self._is_alone and len(self._running) < self._rules.concurrency:
+            self._start_again(self._ready.popleft())
         elif (room := self._room()) <= 0:
             await self._wait_for_change(clocks.steady_s() + PROBE_S if self._probe_at else math.inf)
         elif not await self._fetch(room):
@@ -196,10 +231,11 @@ class Worker(ProcessCall):
 
     def _room(self) -> int:
         """How many jobs to fetch now."""
-        if self._is_alone or len(self._waiting) >= MAX_WAITING:
+        failed_count = len(self._waiting) + len(self._held)
+        if self._is_alone or failed_count >= MAX_WAITING:
             return 0
         room = min(self._rules.concurrency - len(self._running), 1 if self._is_wary else MAX_RECORDS)
-        if self._probe_at is not None and len(self._waiting) >= self._rules.concurrency:
+        if self._probe_at is not None and failed_count >= self._rules.concurrency:
             return min(room, int(clocks.steady_s() >= self._probe_at))
         return room
 
@@ -221,7 +257,7 @@ class Worker(ProcessCall):
             await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers
         elif due is None and self._changes == changes:
             fetcher.idle_s = 0
-            return bool(self._running) or any(lock.lost is None for lock in self._waiting)
+            return bool(self._running) or any(lock.lost is None for lock in (*self._waiting, *self._held))
         return True
 
     def _admit(self, jobs: list[Job]) -> None:
@@ -277,12 +313,28 @@ class Worker(ProcessCall):
             if lock.lost is None and lock.ack_type is None:  # closing the consumer may have put the job back
                 self._start(record, lock)
 
+    def _make_ready(self, failed: FailedJob) -> None:
+        if not failed.is_stale:
+            self._ready.append(failed)
+            self._note_change()
+
+    def _start_again(self, failed: FailedJob) -> None:
+        failed.is_waiting = False
+        if failed.is_stale:
+            return
+
+        if failed.job[1].is_last:
+            self._queued.append(failed.job)
+        else:
+            self._start(*failed.job)
+
     def _start(self, record: Record, lock: AcquisitionLock) -> None:
-        if lock.is_last:
-            self._is_alone = True
+        self._is_alone |= lock.is_last
+        if lock.is_last and lock not in self._held:
             log.warning(
                 "%s is in its last delivery, and runs alone: if it fails or kills the worker, it is given up", lock
             )
+
         task = asyncio.create_task(self._do(record, lock))
         self._running[task] = lock
         task.add_done_callback(self._end)
@@ -306,11 +358,14 @@ class Worker(ProcessCall):
                 raise
             if is_records_fault(error):
                 self._fetcher.read_ahead.stop()
-                await self._handle_failure(streak.job[1], error)
+                await self._handle_failure(streak, error)
             else:  # stop the worker, or it would use up the deliveries of every job
                 self._fail(error)
         else:
             self._probe_at = None
+            self._outage.note_success(streak.began_at)
+            if (failed := self._held.get(lock)) is not None:
+                self._outage.end(failed)
             self._fetcher.read_ahead.note(streak.count, streak.busy_s / self._rules.concurrency)
             self._fetcher.links.auto_acknowledge(streak.job[1], AcknowledgeType.ACCEPT)
 
@@ -328,16 +383,22 @@ class Worker(ProcessCall):
             waiting_from = clocks.steady_s()
             await wait_for_spans(pending)
             streak.busy_s += clocks.steady_s() - waiting_from
+
+        await handler.results.wait_for(streak.job[1])
         if (error := streak.enqueued.find_unchecked_error()) is not None:
-            raise ClientError(f"a record that the handler has enqueued has failed: {error}") from error
+            raise failed_result(error)
 
     async def _run(self, streak: Streak, go_on: Callable[[Streak], bool]) -> None:
-        handle, deserializers, tracer, group, _ = self._handler
+        handle, deserializers, tracer, group, *_ = self._handler
         context = copy_context()
         streak.began_at = clocks.steady_s()
 
         while True:
             record, lock = streak.job
+            lock.has_worker = True
+            lock.results = streak.enqueued
+            lock.handed_tick = next_tick()
+
             if tracer is None:
                 await require_awaitable(handle(with_lock(deserializers.of_one(record), lock)))
             else:
@@ -352,10 +413,15 @@ class Worker(ProcessCall):
         """Accept a job that has succeeded, and begin one that was read ahead, if all is calm."""
         if self._stopped_at < math.inf or self._is_alone or self._queued or self._due or self._probe_at is not None:
             return False
+
+        lock = streak.job[1]
+        is_accept_waiting = lock.answer is not None and lock.results is not None
+        if is_accept_waiting or lock in self._held:
+            return False
         if not streak.enqueued.is_settled or (job := self._fetcher.take_if(self._is_routine)) is None:
             return False
 
-        self._fetcher.links.queue_automatic(streak.job[1], AcknowledgeType.ACCEPT)
+        self._fetcher.links.queue_automatic(lock, AcknowledgeType.ACCEPT)
         job[1].is_kept = True
         self._running[streak.task] = job[1]
         streak.job = job
@@ -374,29 +440,74 @@ class Worker(ProcessCall):
             return False
         return not self._is_interrupted and not (self._is_stopping and lock.limit.can_put_back)
 
-    async def _handle_failure(self, lock: AcquisitionLock, error: BaseException) -> None:
+    async def _handle_failure(self, streak: Streak, error: BaseException) -> None:
+        lock = streak.job[1]
+        await self._handler.results.wait_for(lock)
+
+        rules = self._rules
+        failed = self._held.get(lock) or FailedJob(streak.job, failures=rules.count_earlier_failures(lock))
+        verdict = rules.policy.judge(failed, error, rules.count_attempts(lock))
+        if await self._is_excused(lock, error, verdict):
+            return
+
+        self._probe_at = clocks.steady_s() + PROBE_S
+        is_open = lock.answer is None and not failed.is_stale
+        if verdict is Verdict.OUTAGE and is_open:
+            self._hold(failed)
+            self._outage.add(failed)
+            return
+
+        self._outage.end(failed)
+        failure = f"handling {lock} failed in delivery {lock.delivery_count}: {described(error)!r}"
+        if is_open and verdict is Verdict.RETRY:
+            delay_s = rules.policy.delay_s(failed.failures, rules.count_attempts(lock))
+            then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
+            warn_with_traceback(log, failure + then, error)
+            self._plan_retry(failed, delay_s)
+        elif is_open and self.dead_letters is not None:
+            await self._send_letter(self.dead_letters, streak.job, error)
+        else:
+            warn_with_traceback(log, failure, error)
+            is_given_up_early = is_open and not lock.is_last
+            answer = AcknowledgeType.REJECT if is_given_up_early else AcknowledgeType.RELEASE
+            self._fetcher.links.auto_acknowledge(lock, answer)
+
+    async def _is_excused(self, lock: AcquisitionLock, error: BaseException, verdict: Verdict) -> bool:
+        """Whether the worker's end may have caused the failure, so that the job is put back."""
         is_excused = True  # also if the wait is cancelled
         try:
-            if lock.is_last:
+            if verdict is Verdict.GIVE_UP:
                 await self.wait_in_case_of_stop()
             is_excused = self.is_ending
         finally:
             if is_excused:
                 warn_with_traceback(log, f"handling {lock} failed as the worker stopped: {described(error)!r}", error)
+        return is_excused
 
-        if is_excused:  # the end may have caused the failure, so the job is put back
-            return
+    def _hold(self, failed: FailedJob) -> None:
+        failed.is_waiting = True
+        self._held[failed.job[1]] = failed
 
-        is_retried = lock.ack_type is None and lock.answer is None and not lock.is_last
-        delay_s = self._rules.delay_s(lock.delivery_count, lock.limit.deliveries) if is_retried else 0
-        then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
-        failure = f"handling {lock} failed in delivery {lock.delivery_count}: {described(error)!r}{then}"
-        warn_with_traceback(log, failure, error)
-        self._probe_at = clocks.steady_s() + PROBE_S
-        if delay_s:
-            self._waiting[lock] = asyncio.get_running_loop().call_later(delay_s, self._release, lock)
+    def _plan_retry(self, failed: FailedJob, delay_s: float) -> None:
+        lock = failed.job[1]
+        loop = asyncio.get_running_loop()
+        if failed.failures <= self._rules.count_held_retries(lock):
+            self._hold(failed)
+            loop.call_later(delay_s, self._make_ready, failed)
+        elif delay_s:
+            self._waiting[lock] = loop.call_later(delay_s, self._release, lock)
         else:
             self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.RELEASE)
+
+    async def _send_letter(self, dead_letters: DeadLetters, job: Job, error: BaseException) -> None:
+        """The job is accepted, since the broker would make a second dead letter of a rejected one."""
+        record, lock = job
+        try:
+            await dead_letters.give_up(record, error)
+        except Exception as problem:
+            self._fail(problem)
+        else:
+            self._fetcher.links.auto_acknowledge(lock, AcknowledgeType.ACCEPT)
 
     def _release(self, lock: AcquisitionLock) -> None:
         del self._waiting[lock]
@@ -406,7 +517,11 @@ class Worker(ProcessCall):
     def _end(self, task: asyncio.Task[None]) -> None:
         lock = self._running.pop(task)
         self._hung.discard(task)
-        if lock not in self._waiting:
+        lock.has_worker = False
+        if lock in self._held and not self._held[lock].is_waiting:
+            del self._held[lock]
+
+        if lock not in self._waiting and lock not in self._held:
             self._put_back([lock])  # does nothing if the job is already acknowledged
         elif self._is_stopping:
             self._end_waits()
@@ -416,11 +531,15 @@ class Worker(ProcessCall):
         """Release the failed jobs before their delays are over.
 
         A job whose next delivery would be its last is put back instead, so that it still gets its full delay later.
+        So is a job that the worker holds.
         """
+        self._put_back([lock for lock, failed in self._held.items() if failed.is_waiting])
+        self._ready.clear()
+
         while self._waiting:
             lock, timer = self._waiting.popitem()
             timer.cancel()
-            is_last_next = lock.delivery_count + 1 >= lock.limit.deliveries
+            is_last_next = lock.delivery_count + 1 >= min(lock.limit.deliveries, self._rules.count_attempts(lock))
             self._fetcher.links.auto_acknowledge(
                 lock, AcknowledgeType.PUT_BACK if is_last_next else AcknowledgeType.RELEASE
             )

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 from walrusmq.client.consumer.group.consumer_protocol import Assigned
 from walrusmq.client.decoding import decode_records
 from walrusmq.client.encoding import MAX_UNPACKED_BYTES
+from walrusmq.client.enqueued import Enqueued
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.connection import Connection
@@ -80,6 +81,12 @@ class AcquisitionLock:
     """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
     is_with_caller: bool = False
     """Whether the caller has got the record outside ``process``, and must answer it."""
+    has_worker: bool = False
+    """Whether an attempt of ``process`` has the record, and will answer it unless its handler does."""
+    results: Enqueued | None = None
+    """What was enqueued for the record, until it has its answer."""
+    handed_tick: int = 0
+    """When the program got the record: see `next_tick`."""
     is_reported: bool = False
     """Whether it has been logged that the record won't be delivered again."""
     is_renewing: bool = False

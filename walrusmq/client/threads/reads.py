@@ -205,12 +205,14 @@ class Reads:
         await self._consumer._deserializers.try_to_load(record)
 
 
-def job_batches[R](caller: Caller, source: Source[R]) -> Iterator[R]:
+def job_batches[R](caller: Caller, consumer: ShareConsumer[Any, Any], source: Source[R]) -> Iterator[R]:
     """One loop over the batches of a `ShareConsumer`."""
 
     def find_batches(step: Steps[R]) -> Iterator[R]:
+        consumer._note_reader()
         while (batch := caller._run(step())) is not None:
             yield batch
+            consumer._note_reader()
 
     return ThreadsIterator(source, lambda _: None, find_batches)
 
@@ -280,6 +282,7 @@ class JobLoop(Iterator[ShareRecord[Any, Any]]):
             self._caller._require_thread().post(partial(consumer._send_answer, lock, AcknowledgeType.RELEASE))
             raise
 
+        consumer._results.hand_out([lock])
         if consumer._tracer is not None:
             consumer._tracer.receive([job], consumer._group)
         return job
