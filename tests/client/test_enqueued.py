@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import functools
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import pytest
@@ -346,3 +347,110 @@ async def test_a_task_that_reads_through_a_thread_is_a_reader_too(bootstrap, top
             with pytest.raises(ClientError, match="commits nothing"):
                 await asyncio.to_thread(consumer.commit)
             assert delivery.exception()
+
+
+async def has_stored(producer, value, topic="out"):
+    await producer.enqueue(topic, value)
+    try:
+        await producer.flush()
+    except BrokerError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("read", READS)
+async def test_a_reader_that_sends_again_after_a_failed_flush_commits(address, read):
+    async def handle(record):
+        async with one_at_a_time:
+            for value in result_of(record), result_of(record), record.value:
+                if await has_stored(producer, value):
+                    break
+
+    one_at_a_time = asyncio.Lock()
+    async with Producer(address) as producer, Consumer(address, "in", group="g") as consumer:
+        work = asyncio.create_task(read(consumer, handle))
+        await asyncio.sleep(SETTLED_S)
+        assert await committed(address) == INPUTS
+        work.cancel()
+
+
+def test_a_blocking_reader_that_sends_again_after_a_failed_flush_commits(walrus):
+    walrus.create_topic("out", max_message_bytes=1000)
+    walrus.send("in", b"input")
+    address = walrus.bootstrap_servers
+    with blocking.Producer(address) as producer, blocking.Consumer(address, "in", group="g") as consumer:
+        for record in consumer.read(until="end"):
+            producer.enqueue("out", TOO_LARGE)
+            with pytest.raises(BrokerError, match="TOO_LARGE"):
+                producer.flush()
+            producer.enqueue("out", record.value)
+            producer.flush()
+
+    assert walrus.lag("g") == 0
+
+
+async def only_catches(producer, _):
+    assert not await has_stored(producer, TOO_LARGE)
+
+
+async def flushes_nothing(producer, _):
+    assert not await has_stored(producer, TOO_LARGE)
+    assert not await has_stored(producer, TOO_LARGE)
+    await producer.flush()
+
+
+async def only_sends_an_alert(producer, _):
+    assert not await has_stored(producer, TOO_LARGE)
+    assert await has_stored(producer, b"it has failed", "alerts")
+
+
+async def lets_a_stranger_take_the_error(producer, stranger):
+    await producer.enqueue("out", TOO_LARGE)
+    assert not await asyncio.create_task(has_stored(producer, b"small"), context=stranger)
+    assert await asyncio.create_task(has_stored(producer, b"small"), context=stranger)
+    assert await has_stored(producer, b"small")
+
+
+async def lets_a_sibling_take_the_error(producer, _):
+    async def insist():
+        assert not await has_stored(producer, b"small")
+        assert await has_stored(producer, b"small")
+
+    await producer.enqueue("out", TOO_LARGE)
+    await asyncio.gather(insist(), producer.flush())
+
+
+@pytest.mark.parametrize(
+    "program",
+    [only_catches, flushes_nothing, only_sends_an_alert, lets_a_stranger_take_the_error, lets_a_sibling_take_the_error],
+)
+async def test_a_failed_flush_makes_nothing_good_unless_its_reader_sends_again(address, program):
+    stranger = contextvars.copy_context()
+    async with Producer(address) as producer, Consumer(address, "in", group="g") as consumer:
+        await consumer.getone()
+        await program(producer, stranger)
+        with pytest.raises(ClientError, match="commits nothing"):
+            await consumer.commit()
+
+    assert await committed(address) == 0
+
+
+@pytest.mark.parametrize("remedy", ["context", "flush"])
+def test_the_results_of_a_pool_count_in_the_readers_context_or_after_a_flush(walrus, remedy):
+    walrus.create_topic("out", max_message_bytes=1000)
+    walrus.send("in", b"input")
+    address = walrus.bootstrap_servers
+    with (
+        contextlib.suppress(BrokerError),
+        blocking.Producer(address) as producer,
+        blocking.Consumer(address, "in", group="g") as consumer,
+        ThreadPoolExecutor() as pool,
+    ):
+        for _ in consumer.read(until="end"):
+            if remedy == "context":
+                pool.submit(contextvars.copy_context().run, producer.enqueue, "out", TOO_LARGE).result()
+            else:
+                pool.submit(producer.enqueue, "out", TOO_LARGE).result()
+                producer.flush()
+
+    assert asyncio.run(committed(address)) == 0

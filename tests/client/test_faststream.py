@@ -358,7 +358,7 @@ def clients(monkeypatch: pytest.MonkeyPatch) -> mock.Mock:
     clients = mock.Mock()
     for path in ("Producer", "consumer_driver.Consumer", "Admin"):
         client = getattr(clients, path.rpartition(".")[2])
-        client.return_value = mock.AsyncMock()
+        client.return_value = mock.AsyncMock(_require_reader=mock.Mock())
         monkeypatch.setattr(f"walrusmq.faststream.{path}", client)
     return clients
 

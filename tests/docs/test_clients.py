@@ -2,15 +2,18 @@
 
 import ast
 import asyncio
+import contextlib
 import inspect
 import re
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from walrusmq import client
+from walrusmq.cli import main
 from walrusmq.testing import Broker
 
 DOCS = Path(__file__).parents[2] / "docs/guides"
@@ -28,18 +31,43 @@ def snippets(page: str) -> list[tuple[str, str]]:
     return found + snippets(CONTINUATIONS[page]) if page in CONTINUATIONS else found
 
 
-@pytest.mark.parametrize("page", PAGES)
-def test_the_snippets_print_what_the_page_says(page: str, walrus: Broker, capsys: pytest.CaptureFixture[str]) -> None:
-    names: dict[str, object] = {}
+def run_snippets(page: str, walrus: Broker, capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
+    """Returns the names that they have defined."""
+    names: dict[str, Any] = {}
     assert snippets(page)
     for source, printed in snippets(page):
         source = source.replace("localhost:9092", walrus.bootstrap_servers)
         if coroutine := eval(compile(source, page, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names):
             asyncio.run(coroutine)
         assert capsys.readouterr().out == printed
+    return names
 
 
-@pytest.mark.parametrize("page", ["clients.md", "queues.md"])
+@pytest.mark.parametrize("page", PAGES)
+def test_the_snippets_print_what_the_page_says(page: str, walrus: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+    run_snippets(page, walrus, capsys)
+
+
+@pytest.mark.traceback
+def test_the_guide_to_failures_keeps_its_promises(walrus: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+    async def relay() -> None:
+        async with client.Producer(walrus.bootstrap_servers) as producer:
+            await names["relay"](producer)
+
+    names = run_snippets("failures.md", walrus, capsys)
+    with contextlib.closing(names["database"]) as database:
+        database.execute("INSERT INTO outbox (key, value) VALUES ('ada', randomblob(2000000))")
+        with pytest.raises(client.BrokerError, match="TOO_LARGE"):
+            asyncio.run(relay())
+        assert database.execute("SELECT id FROM outbox").fetchall() == [(2,)]
+
+    assert main(["redrive", "dlq.readings", "--yes", "-b", walrus.bootstrap_servers]) == 0
+    for _ in range(2):  # the unreadable record is now the last one, and a restart doesn't repeat its letter
+        asyncio.run(names["round_all"]())
+        assert [letter.header("dead-letter-offset") for letter in walrus.records("dlq.readings")] == [b"1", b"3"]
+
+
+@pytest.mark.parametrize("page", ["clients.md", "queues.md", "failures.md"])
 def test_the_snippets_can_be_typed_into_the_prompt_where_a_blank_line_ends_a_block(page: str) -> None:
     assert not [source for source, _ in snippets(page) if "\n\n " in source]
 

@@ -24,7 +24,7 @@ def dead(monkeypatch):
     async def send(self, record, error):
         times_s.append(elapsed_s())
 
-    monkeypatch.setattr("walrusmq.client.consumer.consumer.Producer", lambda **_: nullcontext())
+    monkeypatch.setattr("walrusmq.client.consumer.dead_letters.Producer", lambda **_: nullcontext())
     monkeypatch.setattr(DeadLetters, "send", send)
     return times_s
 

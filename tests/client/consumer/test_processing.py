@@ -305,7 +305,7 @@ async def test_a_dead_letter_keeps_its_timestamp_unless_that_shortens_its_life(
     timestamps = [now_ms - minutes * 60_000 for minutes in (150, 65, 55)]
     await fill(address, "t", 3, 1, lambda number: {"timestamp_ms": timestamps[number]})
     if retention_ms is None:
-        monkeypatch.setattr("walrusmq.client.configs.TOPIC", 99)  # which the broker refuses
+        monkeypatch.setattr("walrusmq.client.consumer.dead_letters.TOPIC", 99)  # which the broker refuses
     else:
         walrus.create_topic("dead", retention_ms=retention_ms)
 
