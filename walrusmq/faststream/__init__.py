@@ -6,7 +6,7 @@ that FastStream calls.
 """
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
@@ -47,14 +47,23 @@ PRODUCER = ("compression_type", "linger_ms", "key_serializer", "value_serializer
 class WalrusBroker(KafkaBroker):
     """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker.
 
-    Unless a subscriber has an ``ack_policy``, a message whose handler or publisher fails isn't committed. ``retries``,
-    ``retry_delay_ms``, ``outage_ms``, ``outage_errors`` and ``dead_letter`` mean the same as in `Consumer.process`.
-    But without ``dead_letter``, a group's subscriber retries such a message until it succeeds.
+    Unless a subscriber has an ``ack_policy``, a message whose handler or publisher fails isn't committed. It is
+    treated as in `Consumer.process`.
+
+    Args:
+        bootstrap_servers: The address of a broker, or a list of them.
+        retries: How many more attempts a message gets before it becomes a dead letter.
+        retry_delay_ms: The first pause between two attempts. The pauses double up to ten seconds.
+        outage_ms: The pause before the last retry, if it shall be longer.
+        outage_errors: The exceptions that are no message's fault. They use up no retry.
+        dead_letter: The topic for the dead letters. Without it, a group retries a message until it succeeds.
+        **kwargs: The other arguments of ``KafkaBroker``.
     """
 
     def __init__(
         self,
-        *args: Any,
+        bootstrap_servers: str | Iterable[str] = "localhost",
+        *,
         retries: int = 0,
         retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
         outage_ms: int | None = None,
@@ -69,7 +78,7 @@ class WalrusBroker(KafkaBroker):
             outage_errors=outage_errors,
             dead_letter=dead_letter,
         )
-        super().__init__(*args, **kwargs)
+        super().__init__(bootstrap_servers, **kwargs)
 
     if not TYPE_CHECKING:  # hidden, so that type checkers keep FastStream's overloads
 
