@@ -283,7 +283,7 @@ async def test_offsets_are_looked_up_for_the_partitions_that_a_call_names_or_for
         (lambda it: it.process(asyncio.sleep, until="now"), ValueError, "not 'now'"),
         (lambda it: it.process(asyncio.sleep, order="x"), ValueError, "order must be one of"),
         (lambda it: it.process(asyncio.sleep, concurrency=0), ValueError, "concurrency must be"),
-        (lambda it: it.process(asyncio.sleep, retries=-1), ValueError, "retries at least"),
+        (lambda it: it.process(asyncio.sleep, retries=-1), ValueError, "retries can't be negative"),
         (lambda it: it.process(asyncio.sleep, stop_timeout_ms=-1), ValueError, "can't be negative"),
     ],
 )
