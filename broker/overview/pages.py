@@ -21,14 +21,14 @@ from walrusmq.broker.overview.page_commands import commands_about
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.record_browser.record_pages import RecordPageRequest
 from walrusmq.broker.record_browser.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
-from walrusmq.broker.record_browser.viewers_client import CLIENT_ID, Viewer, ViewersThread
+from walrusmq.broker.record_browser.viewers_client import CLIENT_ID, Viewer, ViewersThread, is_unanswered
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.security.host_guard import is_own_name
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin.admin import Admin
-from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.findings.applications import Lag
 from walrusmq.findings.finding import to_wire
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
@@ -37,6 +37,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.clients import GroupOutlook
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, ReportedWarning
 from walrusmq.runtime.network.address import is_loopback
+from walrusmq.runtime.timing.time_slicer import preferred
 from walrusmq.runtime.work.background import import_in_thread
 from walrusmq.runtime.work.tasks import SharedWork
 
@@ -192,12 +193,13 @@ class OverviewPages:
         return await self._lag.measure(self._scraped)
 
     async def _kafka_metrics(self, access: Access) -> HttpResponse:
-        lags = await self._scrapes.outcome(Lag, self._measure)
         node = self._node
-        metrics = KafkaMetrics(
-            node.me.cluster_id, self._image, self._scraped, lags, node.settings, node.led.log_config, access
-        )
-        return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
+        with preferred():
+            lags = await self._scrapes.outcome(Lag, self._measure)
+            metrics = KafkaMetrics(
+                node.me.cluster_id, self._image, self._scraped, lags, node.settings, node.led.log_config, access
+            )
+            return HttpResponse(200, await metrics.render(node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
         is_local = may_read(request) and is_own_name(request.host, self._image)  # a proxy needn't add a header
@@ -310,6 +312,8 @@ class OverviewPages:
             viewer = Viewer(self._node, self._encryption, Client(request.principal, request.peer))
             body = await thread.run(viewer, as_json)
         except (ClientError, KafkaError, TimeoutError) as error:
+            if isinstance(error, ConnectError) and error.address and is_unanswered(error):
+                return _build_refusal(503, f"The node at {error.address} doesn't answer.")
             is_missing = isinstance(error, BrokerError) and error.code == ErrorCode.GROUP_ID_NOT_FOUND
             return _build_refusal(404 if is_missing else 503, str(error) or "The cluster took too long to answer.")
         return HttpResponse(200, body, "application/json", SECURITY_HEADERS)
