@@ -86,7 +86,8 @@ GROUP_LAG_SUM = Metric(
 GROUP_LAG_SECONDS = Metric(
     "walrus_consumergroup_lag_seconds",
     Kind.GAUGE,
-    "The age of the oldest record in a topic that a group hasn't read. 0 if there is none. "
+    "The age of the oldest record in a topic that a group hasn't read, or a share group hasn't finished. "
+    "0 if there is none. "
     "Missing if it is unknown, or if the group's members no longer subscribe to the topic.",
     _GROUP_TOPIC,
 )
@@ -95,6 +96,15 @@ GROUP_LAG_UNKNOWN = Metric(
     Kind.GAUGE,
     "Partitions of a group's topic that have records but no committed offset, or have no leader.",
     _GROUP_TOPIC,
+)
+QUEUE_FAILURES = Metric(
+    "walrus_share_failures_in_a_row",
+    Kind.GAUGE,
+    "A share group's failed deliveries since its last accepted job. 0 if it has accepted one in the last minute.",
+    _GROUP_TOPIC,
+)
+DEAD_LETTERS_WAITING = Metric(
+    "walrus_dead_letters_waiting", Kind.GAUGE, "Dead letters that `walrusmq redrive` has yet to send back.", ("topic",)
 )
 GROUP_MEMBERS = Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group.", ("consumergroup",))
 GROUP_GENERATION = Metric(

@@ -6,6 +6,7 @@ slice at a time.
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
 from walrusmq.broker.activity.lag import OffsetSample, partition_lag, readings
+from walrusmq.broker.activity.waiting_letters import count_waiting_letters
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.handlers.cluster_view.replica_counts import ConfigOf, Replicas
 from walrusmq.broker.metadata.image import ClusterImage
@@ -105,6 +106,13 @@ class KafkaMetrics:
                 self._add(kafka_names.GROUP_LAG_UNKNOWN, labels, lag.unknown_partitions)
                 if lag.seconds is not None:
                     self._add(kafka_names.GROUP_LAG_SECONDS, labels, lag.seconds)
+                if lag.work is not None:
+                    self._add(kafka_names.QUEUE_FAILURES, labels, lag.work.failures if lag.work.is_fruitless else 0)
+            yield
+
+        for name, count in (yield from count_waiting_letters(self._image, self._activity)).items():
+            if self._sees(name):
+                self._add(kafka_names.DEAD_LETTERS_WAITING, f'topic="{name}"', count)
             yield
 
     def _add(self, metric: Metric, labels: str, value: object) -> None:

@@ -1,14 +1,15 @@
-"""Measures consumer groups' lag in records and in seconds, and logs when a group falls behind."""
+"""Measures the lag of consumer groups and share groups in records and seconds, and logs when one falls behind."""
 
 import logging
 from collections.abc import Iterator
 from heapq import nlargest
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.activity.record_times import sealed_at
 from walrusmq.broker.groups.offsets import IDLE_MS
 from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.dead_letter_topics import holds_dead_letters
 from walrusmq.broker.metadata.holders import is_lost
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
@@ -17,7 +18,15 @@ from walrusmq.broker.metadata.topics import is_compacted
 from walrusmq.client.offsets.gaps import BEHIND_S, count_between, joined
 from walrusmq.client.offsets.lag import is_dropped, total_lag, unread_span
 from walrusmq.findings.applications import Lag, behind
-from walrusmq.protocol.messages.internal.describe_activity import GroupActivity, GroupOffsets
+from walrusmq.findings.queues import Work
+from walrusmq.protocol.messages.internal.describe_activity import (
+    GroupActivity,
+    GroupOffsets,
+    InFlight,
+    QueueOutcomes,
+    ShareOffsets,
+)
+from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.groups")
@@ -33,7 +42,7 @@ MAX_TIMED_PARTITIONS = 32
 """Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
 MAX_TIMED_RECORDS = 10_000
 """The limit on reads for all groups together."""
-UNLOGGED_FIELDS = ("trend", "waiting", "uncommitted", "is_abandoned", "is_changelog", "standalone_commit_age_s")
+UNLOGGED_FIELDS = ("work", "trend", "waiting", "uncommitted", "is_abandoned", "is_changelog", "standalone_commit_age_s")
 
 
 class OffsetSample(NamedTuple):
@@ -63,10 +72,10 @@ def readings(group: GroupActivity, image: ClusterImage) -> Iterator[OffsetSample
 
 def partition_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
     """How many records a group has yet to read in a partition, or None if that is unknown."""
-    return _least_lag(committed, topic, index, activity) if activity.knows_end(topic, index) else None
+    return least_lag(committed, topic, index, activity) if activity.knows_end(topic, index) else None
 
 
-def _least_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
+def least_lag(committed: int | None, topic: TopicImage, index: int, activity: ClusterActivity) -> int | None:
     """The lag up to the last end that is known."""
     partition = topic.partitions[index]
     span = unread_span(committed, start=partition.log_start_offset, end=activity.high_watermark(topic, index))
@@ -95,6 +104,26 @@ def is_out_of_reach(partition: PartitionImage, offset: int, live: set[int]) -> b
     return live.isdisjoint(partition.open.members) or (sealed is not None and is_lost(sealed, live))
 
 
+class QueueEvidence(NamedTuple):
+    """What the partitions' leaders say about share groups."""
+
+    outcomes: dict[tuple[str, str], list[QueueOutcomes]]
+    in_flight: dict[tuple[str, str, int], InFlight]
+
+    @classmethod
+    def of(cls, activity: ClusterActivity) -> Steps[Self]:
+        """Collect it from the nodes' reports."""
+        evidence = cls({}, {})
+        for report in activity.nodes.values():
+            for outcomes in report.queue_outcomes:
+                evidence.outcomes.setdefault((outcomes.group_id, outcomes.topic), []).append(outcomes)
+                yield
+            for held in report.in_flight:
+                evidence.in_flight[held.group_id, held.topic, held.index] = held
+                yield
+        return evidence
+
+
 class LagWatch:
     """Measures lag for scrapes, open pages and ``doctor``. It logs when a group falls behind, and has caught up."""
 
@@ -121,14 +150,26 @@ class LagWatch:
     def _count_all(self, activity: ClusterActivity) -> Steps[dict[Lag, list[RecordPlace]]]:
         unread = {}
         room = MAX_TIMED_RECORDS
+        queues = yield from QueueEvidence.of(activity)
 
         for group in activity.groups():
             committed = {offsets.topic: offsets for offsets in group.committed}
             for reading in readings(group, self._node.image):
+                if group.group_id == REDRIVE_CURSOR and holds_dead_letters(reading.topic):
+                    continue  # its lag is reported as waiting dead letters
+
                 lag, places = yield from _count(group, reading, activity)
                 lag = self._classify(lag, group, reading.topic, committed.get(lag.topic))
                 unread[lag] = [] if lag.is_abandoned else places[:room]
                 room -= len(unread[lag])
+
+            for share in group.shares:
+                if (topic := self._node.image.topics_by_name.get(share.topic)) is not None:
+                    lag, places = yield from _count_jobs(group, share, topic, activity, queues)
+                    idle_ms = self._node.clock.now_ms() - group.active_ms
+                    lag = lag._replace(is_abandoned=not group.members and group.active_ms > 0 and idle_ms >= IDLE_MS)
+                    unread[lag] = [] if lag.is_abandoned else places[:room]
+                    room -= len(unread[lag])
             yield
 
         return unread
@@ -182,7 +223,7 @@ def _count(
     lagging = []
     uncommitted = []
     for index, offset in reading.offsets.items():
-        records = _least_lag(offset, topic, index, activity)
+        records = least_lag(offset, topic, index, activity)
         lags.append(records if activity.knows_end(topic, index) else None)
         if records is None:
             uncommitted.append(index)
@@ -199,6 +240,44 @@ def _count(
     if any(offset is not None for offset in reading.offsets.values()):
         lag = lag._replace(uncommitted=tuple(uncommitted))
 
+    return _locate(lag, lagging, topic, activity)
+
+
+def _count_jobs(
+    group: GroupActivity, share: ShareOffsets, topic: TopicImage, activity: ClusterActivity, queues: QueueEvidence
+) -> Steps[tuple[Lag, list[RecordPlace]]]:
+    """Like `_count`, for a share group. While it finishes other jobs, those that its workers hold aren't late."""
+    work = Work.of(queues.outcomes.get((group.group_id, topic.name), ()))
+    total = 0
+    lagging = []
+    for index, offset, done in zip(share.indexes, share.start_offsets, share.done_counts, strict=True):
+        yield
+        if index >= len(topic.partitions):
+            continue
+
+        end = activity.high_watermark(topic, index)
+        jobs = max(0, count_between(offset, end, gaps_of(topic.partitions[index], offset)) - done)
+        if not jobs or not least_lag(offset, topic, index, activity):  # markers are no jobs
+            continue
+
+        total += jobs
+        held = queues.in_flight.get((group.group_id, topic.name, index))
+        first = max(offset, held.first_free_offset) if held is not None and work.is_finishing else offset
+        if least_lag(first, topic, index, activity):
+            lagging.append((jobs, index, first))
+
+    lag = Lag(group.group_id, topic.name, len(group.members), total, work=work)
+    if share.is_dropped:
+        return lag._replace(is_dropped=True), []
+    if not lagging:
+        return lag._replace(seconds=0.0), []
+    return _locate(lag, lagging, topic, activity)
+
+
+def _locate(
+    lag: Lag, lagging: list[tuple[int, int, int]], topic: TopicImage, activity: ClusterActivity
+) -> tuple[Lag, list[RecordPlace]]:
+    """``lagging`` has the count, the partition and the first offset of the records that wait."""
     timed = nlargest(MAX_TIMED_PARTITIONS, lagging)
     places = [next_record(offset, topic, index, activity) for _, index, offset in timed]
 

@@ -12,7 +12,9 @@ from walrusmq.broker.activity.record_times import describe_record_times
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal
 from walrusmq.client.offsets.gaps import count_between
+from walrusmq.client.offsets.lag import is_dropped
 from walrusmq.protocol.coverage import ListedShards
+from walrusmq.protocol.dead_letters import RedriveCursor
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
@@ -34,6 +36,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesRequest,
     DescribeRecordTimesResponse,
 )
+from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing.time_slicer import batches
 from walrusmq.runtime.work.background import import_missing
 
@@ -164,10 +167,14 @@ class OwnActivity:
         await self._add_groups(described)
         if (deliveries := self._node.shares.started) is not None:
             busy = islice((queue for queue in deliveries.queues() if queue.in_flight), MAX_IN_FLIGHT)
-            described.in_flight = [
-                InFlight(group_id=queue.group_id, topic=queue.topic, index=queue.partition, records=queue.in_flight)
-                async for queue in self._slicer.each(busy)
-            ]
+            async for queue in self._slicer.each(busy):
+                held = InFlight(group_id=queue.group_id, topic=queue.topic, index=queue.partition)
+                held.records = queue.in_flight
+                held.first_free_offset = queue.first_free_offset
+                described.in_flight.append(held)
+
+            outcomes = deliveries.outcomes.report(int(self._node.awake.monotonic() * 1000))
+            described.queue_outcomes = [reported async for reported in self._slicer.each(outcomes)]
         return described
 
     async def _add_transactions(self, described: DescribeActivityResponse, coordinator: TransactionCoordinator) -> None:
@@ -251,10 +258,13 @@ class OwnActivity:
         async for group, active_ms in self._slicer.each(most_active):
             try:
                 activity = _group_activity(group, coordinator)
+                committed = coordinator.committed.of(group.group_id)
             except KafkaError:
                 continue  # another node now coordinates it, and reports it
 
             activity.active_ms = active_ms
+            if group.group_id == REDRIVE_CURSOR:
+                await self._slicer.run(_add_settled(activity, committed))
             if group.group_type == "share":
                 activity.shares = await self._slicer.run(self._share_offsets(cast("ShareGroup", group)))
 
@@ -286,11 +296,12 @@ class OwnActivity:
         The coordinator doesn't know where the partitions end, so the page computes the backlog from these numbers.
         """
         found = []
+        subscribed = group.subscribed_topics()
         for topic_id, states in list(group.states.by_topic.items()):
             if (topic := self._node.image.topics.get(topic_id)) is None:
                 continue
 
-            found.append(offsets := ShareOffsets(topic=topic.name))
+            found.append(offsets := ShareOffsets(topic=topic.name, is_dropped=is_dropped(topic.name, subscribed)))
             for index, state in list(states.items()):
                 if state.start_offset >= 0 and index < len(topic.partitions):
                     start = max(state.start_offset, topic.partitions[index].log_start_offset)
@@ -341,7 +352,8 @@ def _most_active(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tu
         if group.has_members:
             running += 1
 
-        rank = (group.has_members, active_ms, -place)
+        # Without its cursor, all dead letters would seem to wait.
+        rank = (group.has_members or group.group_id == REDRIVE_CURSOR, active_ms, -place)
         if len(chosen) < MAX_GROUPS:
             heappush(chosen, rank)
         else:
@@ -367,6 +379,15 @@ def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivit
         ],
         committed=[_group_offsets(topic, offsets, left_ms) for topic, offsets in committed.items()],
     )
+
+
+def _add_settled(cursor: GroupActivity, committed: Mapping[str, Mapping[int, CommittedOffset]]) -> Steps[None]:
+    for offsets in cursor.committed:
+        for index, offset in zip(offsets.indexes, offsets.offsets, strict=True):
+            commit = committed.get(offsets.topic, {}).get(index)
+            metadata = "" if commit is None else commit.metadata or ""
+            offsets.settled_ahead.append(RedriveCursor.of(offset, metadata).settled_ahead)
+            yield
 
 
 def _group_offsets(topic: str, offsets: Mapping[int, CommittedOffset], left_ms: int) -> GroupOffsets:

@@ -9,6 +9,7 @@ from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.producer_ids import ProducerIds, allocate_ids
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.on_demand import OnDemand
+from walrusmq.broker.shares.default_topics import DefaultTopics
 from walrusmq.protocol.errors import CoordinatorNotAvailable
 
 if TYPE_CHECKING:
@@ -68,6 +69,11 @@ class Coordinators:
             self.groups()
         self._resume_transactions()
         self._parts.image.subscribe(self._follow)
+
+        default_topics = DefaultTopics(self._parts)
+        default_topics.start()
+        self._opened.push_async_callback(default_topics.stop)
+
         # Open transactions must be resolved even if a restore has lost the coordinator's topic.
         if any(partition.log.transactions.open for partition in self._led):
             self.transaction_peers()

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 
 from walrusmq.broker.activity.cluster_activity import ClusterActivity
+from walrusmq.broker.activity.waiting_letters import count_waiting_letters
 from walrusmq.broker.diagnosis.backlogs import Backlogs
 from walrusmq.broker.handlers.cluster_view.client_reports import client_report
 from walrusmq.broker.handlers.context import Services
@@ -14,6 +15,7 @@ from walrusmq.findings.applications import Lag, OpenTransaction, about_applicati
 from walrusmq.findings.finding import Finding, from_wire, warning
 from walrusmq.findings.mirrors import about_mirrors
 from walrusmq.findings.nodes import NodeFacts, about_node, about_nodes
+from walrusmq.findings.queues import is_broken, waiting_letters
 from walrusmq.findings.stuck_groups import find_stuck_groups
 from walrusmq.findings.trends import Outlook
 from walrusmq.protocol.errors import KafkaError
@@ -76,7 +78,14 @@ class Diagnosis:
         each = self._node.slicer.each
         stuck = [group async for group in each(find_stuck_groups(backlogs.unmoved))]
         explained = [_explain(lag, backlogs) async for lag in each(visible)]
-        return about_applications(reports, stuck, explained) + failures + await self._of_mirrors()
+        findings = about_applications(reports, stuck, explained) + await self._of_dead_letters()
+        return findings + failures + await self._of_mirrors()
+
+    async def _of_dead_letters(self) -> list[Finding]:
+        slicer = self._node.slicer
+        counts = await slicer.run(count_waiting_letters(self._node.image, self._activity))
+        seen = {topic: count async for topic, count in slicer.each(counts.items()) if self._access.sees(topic)}
+        return waiting_letters(seen)
 
     async def _of_mirrors(self) -> list[Finding]:
         mirrors = {
@@ -97,7 +106,7 @@ class Diagnosis:
         return [
             lag
             async for lag in self._node.slicer.each(lags)
-            if (lag.records or lag.unknown_partitions) and self._access.sees(lag.topic, lag.group)
+            if (lag.records or lag.unknown_partitions or is_broken(lag)) and self._access.sees(lag.topic, lag.group)
         ]
 
     async def _ask_for_troubles(self) -> tuple[list[ClientReport], list[Finding]]:

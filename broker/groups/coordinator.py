@@ -31,6 +31,7 @@ from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.settings.share_settings import TAKES_DEAD_LETTERS
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     ErrorCode,
@@ -335,6 +336,8 @@ class GroupCoordinator:
 
         if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):
             self.rules.topics.add(change.result_as(TopicImage).name)
+        elif isinstance(command, SetConfigs) and any(config.name == TAKES_DEAD_LETTERS for config in command.configs):
+            self.rules.topics.add(command.name)
         elif change.affects_everything or isinstance(command, ChangeAcls):  # patterns may find other topics now
             self.rules.topics.add_unknown()
 

@@ -36,6 +36,7 @@ from walrusmq.broker.groups.reset_fences import ResetFences
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share.share_records import StoredShareGroup
 from walrusmq.broker.groups.silent_members import SilentMembers
+from walrusmq.protocol.dead_letters import RedriveCursor
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -521,7 +522,8 @@ class GroupShard:
         if not is_cursor or self._is_stale(topic, committed):
             return False
         partitions = self.image.topics_by_name[topic].partitions
-        return index < len(partitions) and partitions[index].log_start_offset < committed.offset
+        reach = RedriveCursor.of(committed.offset, committed.metadata or "").reach
+        return index < len(partitions) and partitions[index].log_start_offset < reach
 
     def pop_stale_offsets(self, group_id: str) -> Iterator[Removal]:
         """Drop a group's offsets for deleted topics from memory, and yield the removals that must still be written."""

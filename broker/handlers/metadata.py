@@ -24,6 +24,7 @@ from walrusmq.broker.handlers.guards.needs import (
 )
 from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreateTopic
+from walrusmq.broker.metadata.dead_letter_topics import is_default_topic
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
@@ -86,6 +87,7 @@ def _key(request: MetadataRequest, context: Context, topics: tuple[bytes, ...] |
         request.include_topic_authorized_operations,
         topics,
         context.access.identity,
+        topics is None and context.connection.software == OWN_SOFTWARE,
         *node_addresses(context, topics or ()),
     )
 
@@ -95,10 +97,16 @@ async def _all_topics(request: MetadataRequest, context: Context) -> Answer:
 
 
 async def _visible_topics(context: Context) -> list[TopicImage]:
-    """All topics that the client may describe, as of now."""
+    """All topics that the client may describe, as of now.
+
+    Other software matches its patterns against this list, and would get a failed job again from a queue's default
+    dead-letter topic. So it finds those only by name.
+    """
     image = context.node.image
     allows = context.access.allows
     topics = list(image.topics.values())
+    if context.connection.software != OWN_SOFTWARE:
+        topics = [topic for topic in topics if not is_default_topic(topic, context.node.settings)]
     if context.access.identity is None:
         return topics
     return [topic async for topic in context.slicer.each(topics) if allows(DESCRIBE, TOPIC, topic.name)]

@@ -98,7 +98,7 @@ def validate(name: str, value: str | None, settings: Settings | None = None) -> 
 
 def check_together(configs: Mapping[str, str], settings: Settings) -> None:
     """Raise ``InvalidConfig`` if a topic's configs contradict each other or the node's settings."""
-    values = _values(configs, settings)
+    values = values_of(configs, settings)
     minimum = values["min.compaction.lag.ms"]
     maximum = values["max.compaction.lag.ms"]
     if minimum > maximum:
@@ -111,7 +111,7 @@ def check_together(configs: Mapping[str, str], settings: Settings) -> None:
 
 def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: bool = False) -> LogConfig:
     """The configuration of a topic's logs. The configs must be valid."""
-    values = _values(configs, settings)
+    values = values_of(configs, settings)
     policy = values["cleanup.policy"]
     retention_ms = values["retention.ms"]
     retention_bytes = values["retention.bytes"]
@@ -176,7 +176,7 @@ def forbids_uploads(configs: Mapping[str, str]) -> bool:
 
 def is_protected(configs: Mapping[str, str], settings: Settings) -> bool:
     """Whether a topic must not be deleted."""
-    return bool(_values(configs, settings)[PROTECTION])
+    return bool(values_of(configs, settings)[PROTECTION])
 
 
 def syncs_each_batch(configs: Mapping[str, str], settings: Settings) -> bool:
@@ -188,7 +188,7 @@ def _is_given(name: str, configs: Mapping[str, str], settings: Settings) -> bool
     return name in configs or settings.is_given(name)
 
 
-def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
+def values_of(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
     """The value of each config that has an effect: the topic's own value, or else the node's default."""
     values = {name: getattr(settings, attribute) for name, attribute in _ATTRIBUTES.items()}
     for name, text in configs.items():

@@ -25,6 +25,7 @@ from walrusmq.broker.settings.value_types import (
     ValueType,
 )
 from walrusmq.protocol import mirrors
+from walrusmq.protocol.dead_letters import HOLDS_DEAD_LETTERS
 
 MEANING = "One of Kafka's settings. It has no effect here."
 
@@ -261,6 +262,14 @@ TOPIC_CONFIGS_WITHOUT_EFFECT: dict[str, TopicConfig] = {
     ),
     TAKES_DEAD_LETTERS: TopicConfig(
         TAKES_DEAD_LETTERS, Boolean(), None, "Whether share groups may write dead letters to the topic.", "false"
+    ),
+    HOLDS_DEAD_LETTERS: TopicConfig(
+        HOLDS_DEAD_LETTERS,
+        Boolean(),
+        None,
+        "Whether the records are reported as waiting dead letters until `walrusmq redrive` has sent them back. "
+        f"If it isn't set, {TAKES_DEAD_LETTERS} decides.",
+        "false",
     ),
     mirrors.SOURCE: TopicConfig(
         mirrors.SOURCE,

@@ -6,5 +6,6 @@ A *queue* is one share group's view of one partition. Its members and its stored
 - ``led_queue`` runs one queue: it loads and stores the state, expires locks, and serves waiting fetches in turn.
   ``reading`` finds its records in the log, and ``dead_letters`` writes rejected and undeliverable records to another
   topic. ``batch_cuts`` takes a few records out of a large batch. ``group_rules`` has the configs.
-- ``deliveries`` has all sessions and queues of a node.
+- ``default_topics`` configures the dead-letter topics that queues create. It runs from the node's start.
+- ``deliveries`` has all sessions and queues of a node, and ``outcomes`` how their jobs have ended lately.
 """

@@ -15,6 +15,7 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.shares.dead_letters import DeadLetters
 from walrusmq.broker.shares.group_rules import GroupRules
 from walrusmq.broker.shares.led_queue import LedQueue, QueueParts
+from walrusmq.broker.shares.outcomes import Outcomes
 from walrusmq.broker.shares.reading import Reader
 from walrusmq.broker.shares.sessions import MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import Counts, OffsetRun
@@ -58,6 +59,8 @@ class QueueStatus(NamedTuple):
     """The offsets that aren't done, including those in flight."""
     in_flight: int
     members: int
+    first_free_offset: int
+    """The first unfinished offset that no member holds."""
 
 
 class Deliveries:
@@ -70,6 +73,7 @@ class Deliveries:
         self.sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, FetchingMember)
         self.rules = GroupRules(node.image, node.settings, node.clock)
         self.counts = Counts()
+        self.outcomes = Outcomes()
         self._led = led
         self._slicer = node.slicer
         self._queues: dict[ShareKey, LedQueue] = {}
@@ -81,6 +85,7 @@ class Deliveries:
             reader=Reader(),
             dead_letters=dead_letters,
             counts=self.counts,
+            outcomes=self.outcomes,
             tasks=Tasks(logger),
             lines=LogBudget(LINES_PER_S),
             on_closed=self._closed,
@@ -168,6 +173,7 @@ class Deliveries:
                     backlog=state.backlog(log.log_start_offset, log.high_watermark),
                     in_flight=state.in_flight,
                     members=len(queue.members),
+                    first_free_offset=state.end_offset if state.next_offset is None else state.next_offset,
                 )
 
     def expire_locks(

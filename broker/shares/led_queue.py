@@ -15,6 +15,7 @@ from walrusmq.broker.groups.share_store import ShareStore
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.shares.dead_letters import MAX_DEAD_LETTERS_PER_WRITE, DeadLetters
 from walrusmq.broker.shares.group_rules import GroupRules
+from walrusmq.broker.shares.outcomes import Outcomes
 from walrusmq.broker.shares.reading import Delivery, FetchLimits, Reader
 from walrusmq.broker.shares.share_partition import Acknowledgement, Counts, SharePartition
 from walrusmq.protocol.errors import (
@@ -62,6 +63,7 @@ class QueueParts:
     reader: Reader
     dead_letters: DeadLetters
     counts: Counts
+    outcomes: Outcomes
     tasks: Tasks
     lines: LogBudget
     on_closed: Callable[[LedQueue], None]
@@ -100,6 +102,7 @@ class LedQueue:
         self._expiry_ms = 0
         self._is_writing_dead_letters = False
 
+        parts.outcomes.opened(group_id, partition.topic, self._now_ms())
         partition.add_share_group()
         partition.watch(self._partition_changed)
         parts.tasks.run(self._load(partition.high_watermark), f"loading {self}")
@@ -188,6 +191,7 @@ class LedQueue:
             return
         self.error = error
 
+        self._parts.outcomes.closed(self.key.group_id, self.partition.topic, self._now_ms())
         self.partition.remove_share_group()
         self.partition.unwatch(self._partition_changed)
         if not self.partition.share_groups:
@@ -304,6 +308,12 @@ class LedQueue:
         """After each change, report, store, write dead letters, wake fetches, or close if nobody uses the queue."""
         state = self.state
         assert state is not None
+
+        if state.accepted or state.failed:
+            self._parts.outcomes.add(
+                self.key.group_id, self.partition.topic, self._now_ms(), accepted=state.accepted, failed=state.failed
+            )
+            state.accepted = state.failed = 0
 
         if state.given_up:
             ranges = state.given_up

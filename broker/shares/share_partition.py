@@ -83,7 +83,7 @@ class Rules(NamedTuple):
     dead_letter_topic: str = ""
     copies_dead_records: bool = False
     has_default_topic: bool = False
-    """Whether the group names no dead-letter topic, so that only exhausted records go to one of the node's choice."""
+    """Whether the group names no dead-letter topic, so that its dead letters go to one of the node's choice."""
 
 
 @dataclass(slots=True)
@@ -148,7 +148,9 @@ class SharePartition:
         "_done_count",
         "_first_available",
         "_runs",
+        "accepted",
         "end_offset",
+        "failed",
         "given_up",
         "has_changed",
         "has_dead",
@@ -165,6 +167,9 @@ class SharePartition:
         """Whether any records still have to be written to the dead-letter topic."""
         self.given_up: list[tuple[int, int]] = []
         """The (first, last) ranges that have reached the delivery limit. The caller logs and clears them."""
+        self.accepted = 0
+        self.failed = 0
+        """How many deliveries have ended well, and in a release, a rejection or giving up. The caller clears both."""
 
         self._counts = counts
         self._done_count = 0
@@ -323,6 +328,11 @@ class SharePartition:
         for first, end, verdict in acknowledgements:
             for run in self._between(first, end):
                 self._counts.verdicts[RELEASE if verdict is PUT_BACK else verdict] += run.end - run.first
+                if verdict is ACCEPT:
+                    self.accepted += run.end - run.first
+                elif verdict is RELEASE or verdict is REJECT:
+                    self.failed += run.end - run.first
+
                 if verdict is RENEW:
                     run.expires_ms = now_ms + self.rules.lock_ms
                 elif verdict is PUT_BACK:
@@ -395,6 +405,8 @@ class SharePartition:
         runs = [run for run in self._runs if run.state is ACQUIRED and is_meant(run)]
         count = sum(run.end - run.first for run in runs)
         for run in runs:
+            if run.deliveries >= self.rules.delivery_limit:
+                self.failed += run.end - run.first
             self._give_back(run)
         self._merge_runs()
         return count
@@ -411,7 +423,7 @@ class SharePartition:
             self.has_changed = True
 
     def _finish(self, run: OffsetRun, state: State) -> None:
-        is_kept = self.rules.dead_letter_topic or (self.rules.has_default_topic and state is EXHAUSTED)
+        is_kept = self.rules.dead_letter_topic or self.rules.has_default_topic
         if state is DONE or not is_kept:
             state = DONE
             run.deliveries = 0

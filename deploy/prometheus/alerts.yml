@@ -25,9 +25,9 @@ groups:
             )
             # A group or a transaction has no series while its coordinator or its records are unavailable.
             or (
-              ALERTS{alertname=~"Walrus(ConsumerGroup|Transaction).+", alertstate="firing"}
+              ALERTS{alertname=~"Walrus(ConsumerGroup|Queue|DeadLetters|Transaction).+", alertstate="firing"}
               and on (job) walrus_topic_segments{state="unavailable"} > 0
-              unless on (job, consumergroup, topic) walrus_consumergroup_lag_seconds
+              unless on (job, consumergroup, topic) (walrus_consumergroup_lag_seconds or walrus_dead_letters_waiting)
             )
             # Only the controller knows the snapshots, and there is none, or a new one.
             or (
@@ -249,6 +249,24 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ if $value }}{{ humanizeDuration $value }}{{ else }}far{{ end }} behind in {{ $labels.topic }}."
           description: "`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers, or partitions if each has a consumer already."
+
+      - alert: WalrusQueueFailing
+        expr: |
+          walrus_share_failures_in_a_row >= 10
+          or ignoring (alertname, severity) alert:walrus_held{alertname="WalrusQueueFailing"}
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} fails every job in {{ $labels.topic }}."
+          description: "Read its workers' logs. If something that they need is down, stop them before more jobs are given up."
+
+      - alert: WalrusDeadLettersWaiting
+        expr: |
+          walrus_dead_letters_waiting > 0
+          or ignoring (alertname, severity) alert:walrus_held{alertname="WalrusDeadLettersWaiting"}
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead letters wait in {{ $labels.topic }}."
+          description: "Their headers say what failed. Once that is fixed, `walrusmq redrive {{ $labels.topic }}` sends them back."
 
       - alert: WalrusGroupsWithoutMetrics
         expr: |

@@ -72,6 +72,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="WalrusGroupsWithoutMetrics"}', value: 1}
 
+  # One bad job becomes a dead letter. Later all jobs fail. In the end, the letters are sent back.
+  - interval: 1m
+    input_series:
+      - *nodes_job
+      - *cluster_job
+      - {series: 'walrus_share_failures_in_a_row{consumergroup="workers", topic="jobs"}', values: "5x4 40x4 0x9"}
+      - {series: 'walrus_dead_letters_waiting{topic="dlq.share.jobs"}', values: "1x4 8x9 0x4"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="WalrusDeadLettersWaiting"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="WalrusDeadLettersWaiting"}', value: 1}
+          - {labels: '{alertname="WalrusQueueFailing"}', value: 1}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples: []
+
   # Each node counts the whole cluster, and there is one alert for all of them.
   - interval: 30s
     input_series:

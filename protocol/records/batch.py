@@ -80,7 +80,7 @@ def decode_batch(data: bytes | bytearray | memoryview, max_bytes: int = MAX_UNPA
     if not header.base_offset <= header.last_offset <= MAX_INT64:
         raise InvalidRecord(f"a batch of offsets {header.base_offset} to {header.last_offset}")
     _, body = unpack(batch, max_bytes)
-    return RecordBatch(header, [_record(body, header, parts) for parts in walk(body, header)])
+    return RecordBatch(header, [decode_record(body, header, parts) for parts in walk(body, header)])
 
 
 def decode_batches(data: bytes | bytearray | memoryview, max_bytes: int = MAX_UNPACKED_BYTES) -> Iterator[RecordBatch]:
@@ -96,7 +96,8 @@ def decode_batches(data: bytes | bytearray | memoryview, max_bytes: int = MAX_UN
         position += size
 
 
-def _record(body: bytes, header: BatchHeader, parts: RecordParts) -> Record:
+def decode_record(body: bytes, header: BatchHeader, parts: RecordParts) -> Record:
+    """One record that `walk` has found in a batch's unpacked records."""
     _, _, timestamp_delta, offset_delta, key_at, key_bytes, value_at, value_bytes = parts
     timestamp = (
         header.max_timestamp if header.has_log_append_time else wrap_int64(header.base_timestamp + timestamp_delta)

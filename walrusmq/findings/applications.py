@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.client.offsets.gaps import BEHIND_S
 from walrusmq.findings.finding import Finding, Remark, warning
 from walrusmq.findings.load import overloaded_nodes
+from walrusmq.findings.queues import Work, broken_queues, is_broken
 from walrusmq.findings.trends import Heading, Trend, read_rates
 from walrusmq.findings.wording import command, duration_text, roughly
 from walrusmq.protocol.messages.clients import ClientReport, FullySpreadTopic
@@ -58,6 +59,8 @@ class Lag(NamedTuple):
     trend: Trend | None = None
     waiting: tuple[int, ...] = ()
     """The partitions that rest while their consumer works on others."""
+    work: Work | None = None
+    """Only a share group has this. Its ``records`` are its unfinished jobs."""
 
     @property
     def is_standalone(self) -> bool:
@@ -86,7 +89,7 @@ def about_applications(
     """Check the producers and groups. A group that is flapping or stuck isn't reported as behind too."""
     explained = {group.group for group in stuck}
     explained.update(group.group_id for report in reports for group in report.flapping_groups)
-    unexplained = [lag for lag in lags if lag.group not in explained]
+    unexplained = [lag for lag in lags if lag.group not in explained and not is_broken(lag)]
 
     overloads = overloaded_nodes(reports)
     lagging = groups_behind(unexplained, reports, has_overload=bool(overloads))
@@ -96,6 +99,7 @@ def about_applications(
         *one_record_producers(reports),
         *flapping_groups(reports),
         *stuck_groups(stuck),
+        *broken_queues(lags),
         *lagging,
         *groups_without_commits(reports, unexplained),
         *partitions_without_commits(unexplained),
@@ -186,7 +190,8 @@ def _as_remark_if_routine(finding: Finding, lags: Sequence[Lag]) -> Finding:
 
 def behind(lag: Lag, spread: FullySpreadTopic | None = None, *, has_overload: bool = False) -> Finding:
     """Say why a group is behind in a topic."""
-    what = f"group {lag.group} is {roughly(lag.seconds or 0)} behind in {lag.topic}"
+    kind, member = ("group", "consumer") if lag.work is None else ("share group", "worker")
+    what = f"{kind} {lag.group} is {roughly(lag.seconds or 0)} behind in {lag.topic}"
 
     if lag.is_blocked:
         return warning(f"{what}. Its next records are on a node that is down", "start that node")
@@ -203,7 +208,7 @@ def behind(lag: Lag, spread: FullySpreadTopic | None = None, *, has_overload: bo
 
     if not lag.members:
         advice = f"start them. If the group is no longer needed, run {command('groups delete', lag.group)}"
-        return warning(f"{what}. None of its consumers is running", advice)
+        return warning(f"{what}. None of its {member}s is running", advice)
 
     if lag.trend is not None:
         what += f". It is {lag.trend.describe()}"
@@ -222,6 +227,8 @@ def behind(lag: Lag, spread: FullySpreadTopic | None = None, *, has_overload: bo
 
 def _pace_advice(lag: Lag, spread: FullySpreadTopic | None) -> str:
     describe = command("groups describe", lag.group)
+    if lag.work is not None:
+        return f"{describe} shows whether its backlog shrinks. If not, it may need more workers"
     if lag.trend is not None and lag.trend.heading is Heading.CATCHING_UP:
         return f"let it work. {describe} shows its progress"
     if lag.trend is None:

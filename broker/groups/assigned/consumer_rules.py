@@ -68,7 +68,7 @@ class ConsumerRules(GroupRules):
     def __init__(
         self, image: ImageState, settings: Settings, may_see: MaySee, delay_s: Callable[[], float] = lambda: 0.0
     ) -> None:
-        super().__init__("consumer", TopicChanges(image, may_see), settings, ASSIGNORS, delay_s)
+        super().__init__("consumer", TopicChanges(image, may_see, settings), settings, ASSIGNORS, delay_s)
         self.of_share_groups = GroupRules("share", self.topics, settings, SHARE_ASSIGNORS, delay_s)
         self.read_settings()
 

@@ -8,8 +8,10 @@ from itertools import islice
 from operator import xor
 from typing import NamedTuple
 
+from walrusmq.broker.metadata.dead_letter_topics import is_default_topic
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.re2.patterns import compile_pattern
+from walrusmq.broker.settings import Settings
 from walrusmq.runtime.timing.time_slicer import Steps
 
 #: How many topic changes are remembered. A pattern that has missed more is tested against all topics again.
@@ -42,15 +44,16 @@ class Subscription(NamedTuple):
 class TopicChanges:
     """The latest changes to a node's topics. Each group looks at them on its next request, so a change is cheap."""
 
-    def __init__(self, image: ImageState, may_see: MaySee) -> None:
+    def __init__(self, image: ImageState, may_see: MaySee, settings: Settings) -> None:
         self.image = image
+        self._settings = settings
         self.version = 0
         self.may_see = may_see
         """The ACL check for topics. Call `add_unknown` whenever the ACLs change."""
         self._names: deque[str] = deque(maxlen=MAX_REMEMBERED_CHANGES)
 
     def add(self, name: str) -> None:
-        """Record that a topic was created, deleted or given more partitions."""
+        """Record that a topic was created, deleted, configured or given more partitions."""
         self._names.append(name)
         self.version += 1
 
@@ -58,6 +61,11 @@ class TopicChanges:
         """Record that any topic may have changed."""
         self._names.clear()
         self.version += 1
+
+    def is_for_patterns(self, name: str) -> bool:
+        """Whether patterns may match a topic. Through a queue's dead letters, they would get jobs twice."""
+        topic = self.image.topics_by_name.get(name)
+        return topic is not None and not is_default_topic(topic, self._settings)
 
     def since(self, version: int) -> set[str] | None:
         """The names of the topics that have changed since a version. None if that isn't known."""
@@ -138,7 +146,7 @@ class Resolver:
         known_version, known = self._matches.get(text, (-1, frozenset()))
         changed = self._changes.since(known_version)
         kept = frozenset() if changed is None else known - changed
-        untested = list(topics) if changed is None else [name for name in changed if name in topics]
+        untested = list(filter(self._changes.is_for_patterns, topics if changed is None else changed))
         if not untested:
             return version, kept
 

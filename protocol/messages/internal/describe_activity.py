@@ -9,6 +9,8 @@ from walrusmq.protocol.messages.describe_cluster import PortSecurity, ReportedWa
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import Request, field, message, struct
 
+NEVER = -1
+
 
 @message(api_key=10019, kind="request", versions="0", flexible="0+")
 class DescribeActivityRequest(Request["DescribeActivityResponse"]):
@@ -49,6 +51,8 @@ class GroupOffsets:
     """When the group last committed in this topic, or lost its last member. 0 if the node doesn't say."""
     is_standalone: bool = field(Bool, "0+", tag=1)
     """Whether that was a commit from outside the group, and no reset."""
+    settled_ahead: list[int] = field(Array(Int64), "0+", tag=2)
+    """Only for the cursor of ``redrive``: how many dead letters beyond each offset are settled."""
 
 
 @struct
@@ -60,6 +64,8 @@ class ShareOffsets:
     start_offsets: list[int] = field(Array(Int64), "0+")
     done_counts: list[int] = field(Array(Int64), "0+")
     """How many offsets beyond the start offset the group has already finished."""
+    is_dropped: bool = field(Bool, "0+", tag=0)
+    """Whether the group has members, and none of them subscribes to the topic."""
 
 
 @struct
@@ -70,6 +76,22 @@ class InFlight:
     topic: str = field(String, "0+")
     index: int = field(Int32, "0+")
     records: int = field(Int32, "0+")
+    first_free_offset: int = field(Int64, "0+", tag=0, default=-1)
+    """The first unfinished offset that no member holds."""
+
+
+@struct
+class QueueOutcomes:
+    """How a share group's deliveries have ended lately, in the partitions of a topic that the node has led."""
+
+    group_id: str = field(String, "0+")
+    topic: str = field(String, "0+")
+    watched_ms: int = field(Int64, "0+")
+    """For how long the group has been fetching from the node."""
+    accepted_age_ms: int = field(Int64, "0+")
+    """How long ago it last accepted a job, or `NEVER`."""
+    failures: int = field(Int64, "0+")
+    """The failed deliveries since then."""
 
 
 @struct
@@ -194,5 +216,6 @@ class DescribeActivityResponse:
     running_groups_left_out: int = field(Int32, "0+", tag=20)
     """How many of `groups_left_out` have members."""
     health: NodeHealth = field(NodeHealth, "0+", tag=21)
+    queue_outcomes: list[QueueOutcomes] = field(Array(QueueOutcomes), "0+", tag=22)
     group_shards: ListedShards = field(ListedShards, "0+", tag=40)
     transaction_shards: ListedShards = field(ListedShards, "0+", tag=41)

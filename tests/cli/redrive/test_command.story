@@ -10,7 +10,7 @@
 ## Letters go back once, and the cursor follows in steps
 >>> send("dlq", "abcd", headers=[("own", b"1"), *origin("orders", 1, 0)]); send("dlq", "e", 1, headers=origin("orders", 2, 0))
 >>> commit("billing", orders=[0]); admin.reset_share_group("workers", {("orders", 0): 0}); commit("other", dlq=[0])
->>> limit("redrive.command.DEAD_LETTERS_PER_COMMIT", 2)
+>>> limit("redrive.run.DEAD_LETTERS_PER_COMMIT", 2)
 $ redrive dlq --to dlq
 ! walrusmq redrive: --to must name another topic (see `walrusmq redrive --help`)
 = exit 2
@@ -85,7 +85,7 @@ $ redrive dlq --to orders -n 9
 | sent 4 letters to orders
 
 ## A letter that can't go back stops its partition, unless it is skipped
->>> topic("small", max_message_bytes=200); limit("redrive.command.MAX_REPORTS", 6); commit("billing", orders=[0])
+>>> topic("small", max_message_bytes=200); limit("redrive.run.MAX_REPORTS", 6); commit("billing", orders=[0])
 >>> send("dlq", "a", headers=origin("orders", 0, 0)); send("dlq", "b"); send("dlq", "c", headers=origin("gone", 0, 0))
 >>> send("dlq", "d", headers=origin("dlq", 0, 0)); send("dlq", "e", headers=origin("__consumer_offsets", 0, 0))
 >>> send("dlq", "f", headers=origin("orders", "x", 0)); send("dlq", "g", headers=origin("orders", 0, "1" * 20))

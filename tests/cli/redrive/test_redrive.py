@@ -9,7 +9,7 @@ from support.waiting import PATIENCE_S, eventually, until
 
 from walrusmq.blocking import Admin, Producer, ShareConsumer
 from walrusmq.cli import main
-from walrusmq.cli.redrive import command as redrive
+from walrusmq.cli.redrive import run as redrive
 from walrusmq.client import Acl, Consumer
 from walrusmq.testing import Broker
 

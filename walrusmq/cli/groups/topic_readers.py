@@ -9,7 +9,7 @@ from walrusmq.cli.parsing.commands import listed, tell
 from walrusmq.client import Admin, ClientError, TopicPartition
 
 MAX_SEARCH_S = 5
-"""Each group costs a request, and the names are only for information."""
+"""Each group costs a request."""
 
 type Readers = dict[str, dict[TopicPartition, int]]
 """Each group's offsets in one topic."""
@@ -21,6 +21,8 @@ class TopicReaders:
     def __init__(self, admin: Admin) -> None:
         self._admin = admin
         self._by_topic: dict[str, Readers] | None = None
+        self.are_unknown = False
+        """Whether the search has failed."""
         self.share_groups: set[str] = set()
         self.stopped_groups: set[str] = set()
 
@@ -33,8 +35,10 @@ class TopicReaders:
         """The groups that have offsets in a topic. If they can't be found, this says so."""
         if self._by_topic is None:
             self._by_topic = {}
+            self.are_unknown = True
             try:
                 self._by_topic = await asyncio.wait_for(self._find(), MAX_SEARCH_S)
+                self.are_unknown = False
             except ClientError as error:
                 tell(f"The groups that read {topic} can't be named: {explained(error)}", err=True)
             except TimeoutError:

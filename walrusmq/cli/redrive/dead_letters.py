@@ -1,11 +1,11 @@
 """Finds the record behind a dead letter, for ``walrusmq redrive``.
 
 `Consumer.process`, ``groups skip``, Spring and Kafka Connect write a whole copy of the record, and add headers that say
-where it came from. A share group's dead letter has only those headers, and sometimes the key and value. So its record
-is read again from the topic.
+where it came from. A share group's dead letter may lack the copy, or its headers. Its record is then read again.
 """
 
 import contextlib
+import hashlib
 from collections import defaultdict
 from typing import NamedTuple
 
@@ -15,7 +15,10 @@ from walrusmq.cli.redrive.latest_values import LatestValues
 from walrusmq.cli.redrive.original_records import HiddenRecord, OriginalRecords
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Record, TopicPartition
+from walrusmq.client.consumer.dead_letters import latest_header
+from walrusmq.protocol.dead_letters import IS_WHOLE, QUEUE_PREFIX, TIMESTAMP, TOPIC_ID
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.text.plurals import counted
 
 
 class DeadLetterFormat(NamedTuple):
@@ -34,7 +37,7 @@ class DeadLetterFormat(NamedTuple):
 
 
 OF_PROCESS = DeadLetterFormat("dead-letter-")
-OF_SHARE_GROUP = DeadLetterFormat("__dlq.errors.")
+OF_SHARE_GROUP = DeadLetterFormat(QUEUE_PREFIX)
 OF_CONNECT = DeadLetterFormat("__connect.errors.")
 OF_SPRING = DeadLetterFormat("kafka_dlt-", origin="original-")
 OF_SPRING_RETRIES = DeadLetterFormat(
@@ -49,7 +52,8 @@ ANY_PARTITION = -1
 CODEC = "gzip"
 """Every client reads gzip. Our usual lz4 would stop kafkajs, and the Python clients that lack their extra."""
 MAX_CLOCK_LEAD_MS = 60_000
-"""A record that is later than its dead letter by more than this belongs to a new topic of the same name."""
+"""For dead letters without a topic id: a record that is later by more than this belongs to a new topic."""
+DIGEST_BYTES = 15
 MAX_DIGITS = 19
 NO_TOPIC = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
 
@@ -74,6 +78,9 @@ class Origins:
         self._compacted: dict[str, bool] = {}
         self._unreadable: set[str] = set()
         self._partition_counts: dict[str, int] = {}
+        self._topic_ids: dict[str, bytes] = {}
+        self._without_headers: set[tuple[int, int]] = set()
+        """The partitions and offsets of the dead letters whose records' headers are lost."""
         self._kept_places: defaultdict[str, KeyPlaces] = defaultdict(KeyPlaces)
         self._originals = OriginalRecords(admin, consumer)
 
@@ -81,7 +88,7 @@ class Origins:
         """Name the dead letters that come next."""
         places = []
         for dead_letter in dead_letters:
-            if find_format(dead_letter) == OF_SHARE_GROUP:
+            if find_format(dead_letter) == OF_SHARE_GROUP and dead_letter.header(IS_WHOLE) != b"true":
                 with contextlib.suppress(Undeliverable):  # `record_of` raises it when it is the dead letter's turn
                     copy = _copy_in(dead_letter, OF_SHARE_GROUP)
                     places.append((TopicPartition(copy.topic, copy.partition), copy.offset))
@@ -95,18 +102,26 @@ class Origins:
             await self._check_is_latest(record)
         return record
 
-    async def foresee(self, dead_letters: list[Record]) -> None:
-        """Note dead letters that are to be sent, so that `warn` covers them."""
-        self.expect(dead_letters)
-        for dead_letter in dead_letters:
-            with contextlib.suppress(Undeliverable, BrokerError):  # `record_of` raises it when it is its turn
-                record = await self._place(dead_letter)
-                await self._must_be_latest(record)
-                if record.key is not None and record.partition != ANY_PARTITION:
-                    self._kept_places[record.topic].add(record.key, record.partition)
+    async def foresee(self, dead_letter: Record) -> Record | None:
+        """Note a dead letter that is to be sent, so that `warn` covers it. Returns its record, if it has one."""
+        try:
+            record = await self._place(dead_letter)
+            await self._must_be_latest(record)
+        except Undeliverable, BrokerError:  # `record_of` raises it when it is its turn
+            return None
+
+        if record.key is not None and record.partition != ANY_PARTITION:
+            self._kept_places[record.topic].add(record.key, record.partition)
+        return record
 
     def warn(self, doubts: Doubts) -> None:
-        """Name the topics whose settings can't be read, and those that have gained partitions since the failures."""
+        """Name lost headers, the topics whose settings can't be read, and those that have gained partitions."""
+        if self._without_headers:
+            doubts.add(
+                f"{counted(len(self._without_headers), 'job')} would go back without headers. Their topics no longer "
+                "have them, and their dead letters have only the key and value"
+            )
+
         for topic in sorted(self._unreadable):
             doubts.add(
                 f"if {topic} is compacted, these records replace newer values. "
@@ -140,10 +155,8 @@ class Origins:
                 f"no header says where it came from, so {dead_letter.topic} may be no dead-letter topic (see --to)"
             )
 
-        copy = _copy_in(dead_letter, kind)
-        while kind == OF_PROCESS and copy.topic == dead_letter.topic and find_format(copy) == OF_PROCESS:
-            copy = _copy_in(copy, kind)  # each round in a retry topic has added its headers
-        if kind != OF_SHARE_GROUP:
+        copy = _original_in(dead_letter, kind)
+        if kind != OF_SHARE_GROUP or dead_letter.header(IS_WHOLE) == b"true":
             return copy
 
         where = TopicPartition(copy.topic, copy.partition)
@@ -154,10 +167,23 @@ class Origins:
             raise TemporarilyUndeliverable(str(error)) from None
 
         if dead_letter.key is not None or dead_letter.value is not None:
-            return found if found and (found.key, found.value) == (dead_letter.key, dead_letter.value) else copy
-        if found is None or found.timestamp > dead_letter.timestamp + MAX_CLOCK_LEAD_MS:
+            if found and (found.key, found.value) == (dead_letter.key, dead_letter.value):
+                return found
+            self._without_headers.add((dead_letter.partition, dead_letter.offset))
+            return copy
+
+        if found is None or not self._is_its_job(dead_letter, found):
             raise Undeliverable(f"it has no copy of its record, and offset {copy.offset} of {where} is gone")
         return found
+
+    def _is_its_job(self, dead_letter: Record, found: Record) -> bool:
+        """Another record may have taken the offset: after the topic was created again, or its log was cut back."""
+        topic_id = dead_letter.header(TOPIC_ID)
+        if topic_id is None:
+            return found.timestamp <= dead_letter.timestamp + MAX_CLOCK_LEAD_MS
+
+        is_same_topic = topic_id == self._topic_ids[found.topic].hex().encode()
+        return is_same_topic and dead_letter.header(TIMESTAMP) == b"%d" % found.timestamp
 
     async def _must_be_latest(self, record: Record) -> bool:
         """Whether the record would replace a newer value of its key."""
@@ -190,6 +216,7 @@ class Origins:
                 raise Undeliverable(f"its topic {topic} doesn't exist") from None
             if found.is_internal:
                 raise Undeliverable(f"its topic {topic} is internal")
+            self._topic_ids[topic] = found.topic_id
             self._partition_counts[topic] = len(found.partitions)
         return self._partition_counts[topic]
 
@@ -200,6 +227,57 @@ def find_format(dead_letter: Record) -> DeadLetterFormat | None:
         if name in KINDS:
             return KINDS[name]
     return None
+
+
+def failed_group(dead_letter: Record) -> str | None:
+    """The group that has given a record up, if its dead letter says so."""
+    kind = find_format(dead_letter)
+    if kind == OF_PROCESS:
+        name = latest_header(dead_letter, kind.header("group"))
+    elif kind == OF_SHARE_GROUP:
+        name = dead_letter.header(kind.header("group"))
+    elif kind == OF_CONNECT:
+        name = (connector := dead_letter.header(kind.header("connector.name"))) and b"connect-" + connector
+    else:
+        name = kind and dead_letter.header(OF_SPRING.header("consumer-group"))
+    return name.decode(errors="replace") if name else None
+
+
+class Job(NamedTuple):
+    """The record that a dead letter stands for. Several groups' dead letters of one record have the same job."""
+
+    topic: str
+    digest: bytes
+    is_dated: bool
+    """Whether the digest covers the record's timestamp. Otherwise a topic that was created again could repeat it."""
+
+
+def job_of(dead_letter: Record) -> Job | None:
+    """None if the dead letter doesn't say where it came from."""
+    kind = find_format(dead_letter)
+    if kind is None:
+        return None
+    try:
+        copy = _original_in(dead_letter, kind)
+    except Undeliverable:  # `Origins.record_of` raises it when it is the dead letter's turn
+        return None
+
+    facts: tuple[object, ...] = (copy.key, copy.value, copy.headers)
+    date = None
+    if kind == OF_SHARE_GROUP and (date := dead_letter.header(TIMESTAMP)):
+        facts = (dead_letter.header(TOPIC_ID),)  # only some groups' dead letters may have a copy
+    elif kind == OF_PROCESS and failed_group(dead_letter) is not None:
+        date = latest_header(dead_letter, kind.header("timestamp")) or b"%d" % dead_letter.timestamp
+
+    text = repr((copy.topic, copy.partition, copy.offset, date, facts))
+    return Job(copy.topic, hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest(), date is not None)
+
+
+def _original_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
+    copy = _copy_in(dead_letter, kind)
+    while kind == OF_PROCESS and copy.topic == dead_letter.topic and find_format(copy) == OF_PROCESS:
+        copy = _copy_in(copy, kind)  # each round in a retry topic has added its headers
+    return copy
 
 
 def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
