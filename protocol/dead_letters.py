@@ -10,12 +10,14 @@ HOLDS_DEAD_LETTERS = "walrus.dead.letters"
 """The topic config which says that the topic's records wait for ``walrusmq redrive``."""
 
 QUEUE_PREFIX = "__dlq.errors."
-"""The headers that a queue adds to a dead letter begin with this (KIP-1191). The next three are our own."""
+"""The headers that a queue adds to a dead letter begin with this (KIP-1191). The next four are our own."""
 TOPIC_ID = f"{QUEUE_PREFIX}topic.id"
 TIMESTAMP = f"{QUEUE_PREFIX}timestamp"
 """With `TOPIC_ID`, it tells the job from a later record at its offset. It is missing if the job couldn't be read."""
 IS_WHOLE = f"{QUEUE_PREFIX}whole"
 """``true`` if the dead letter has its job's key, value and headers, and ``false`` if it has none of them."""
+ERROR = f"{QUEUE_PREFIX}error"
+"""The worker's last error, if it has sent one. It may quote the job, so only a whole dead letter has it."""
 
 MAX_CURSOR_CHARACTERS = 4000
 """An offset's metadata may have 4,096 by default."""

@@ -263,7 +263,8 @@ def _count_jobs(
         total += jobs
         held = queues.in_flight.get((group.group_id, topic.name, index))
         first = max(offset, held.first_free_offset) if held is not None and work.is_finishing else offset
-        if least_lag(first, topic, index, activity):
+        is_readable = first < end - activity.held_back(topic, [index])  # a long transaction has its own finding
+        if is_readable and least_lag(first, topic, index, activity):
             lagging.append((jobs, index, first))
 
     lag = Lag(group.group_id, topic.name, len(group.members), total, work=work)

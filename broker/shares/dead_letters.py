@@ -33,7 +33,7 @@ from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.settings.group_configs import accepts_dead_letters
 from walrusmq.broker.shares.default_topics import follow_source
 from walrusmq.broker.shares.share_partition import Counts, Rules, State
-from walrusmq.protocol.dead_letters import IS_WHOLE, QUEUE_PREFIX, TIMESTAMP, TOPIC_ID
+from walrusmq.protocol.dead_letters import ERROR, IS_WHOLE, QUEUE_PREFIX, TIMESTAMP, TOPIC_ID
 from walrusmq.protocol.errors import (
     InvalidConfig,
     KafkaError,
@@ -111,11 +111,16 @@ class DeadLetters:
         return default_topic_name(source, self._node.settings)
 
     async def write(
-        self, group_id: str, source: Partition, dead: Sequence[tuple[int, int, State]], rules: Rules
+        self,
+        group_id: str,
+        source: Partition,
+        dead: Sequence[tuple[int, int, State]],
+        rules: Rules,
+        errors: Mapping[int, str],
     ) -> list[int]:
         """Write dead letters for as many of these records as fit into one batch.
 
-        Returns their offsets. Raises KafkaError.
+        ``errors`` has what their workers have said, by offset. Returns their offsets. Raises KafkaError.
         """
         # Write nothing if the group no longer has a dead-letter topic, or is reading that very topic, which could loop
         # forever.
@@ -139,7 +144,8 @@ class DeadLetters:
             dead_letter = Record(len(dead_letters), now_ms, None, None, (*notes, (IS_WHOLE, b"false")))
 
             if copies and job is not None:
-                whole = _with_copy(dead_letter, job, notes)
+                error = ((ERROR, errors[offset].encode(errors="replace")),) if offset in errors else ()
+                whole = _with_copy(dead_letter, job, (*notes, *error))
                 if whole is not None and HEADER_BYTES + _size_bytes(whole) <= max_bytes:
                     dead_letter = whole
                 elif not dead_letters:

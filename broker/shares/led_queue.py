@@ -6,8 +6,9 @@ coordinator, stores changes there, expires locks, and serves waiting fetches.
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from types import MappingProxyType
 from typing import Protocol
 
 from walrusmq.broker.groups.share.share_state import NO_OFFSET, ShareKey
@@ -42,6 +43,10 @@ LONGEST_PAUSE_S = 2.0
 GATHERING_ITERATIONS = 3
 #: While writes fail, acknowledgements wait this long. Then members are told that the outcome is unknown.
 STORE_WAIT_S = 10.0
+#: The limits on the workers' errors that wait for their dead letters: their number, and the length of each.
+MAX_KEPT_ERRORS = 2_000
+MAX_ERROR_CHARACTERS = 1_000
+NO_ERRORS: Mapping[int, str] = MappingProxyType({})
 #: The errors which mean that the state was changed or deleted elsewhere, so that the copy in memory is outdated.
 FENCED = (FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound)
 
@@ -101,6 +106,8 @@ class LedQueue:
         self._expiry: asyncio.TimerHandle | None = None
         self._expiry_ms = 0
         self._is_writing_dead_letters = False
+        self._errors: dict[int, str] = {}
+        """The workers' errors for the dead letters that have yet to be written. They aren't stored."""
 
         parts.outcomes.opened(group_id, partition.topic, self._now_ms())
         partition.add_share_group()
@@ -142,13 +149,26 @@ class LedQueue:
         if len(self.waiters) == 1:  # records may have arrived since the fetch last checked
             self._wake()
 
-    def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], done: Acknowledged) -> None:
-        """Apply a member's acknowledgements, or raise a KafkaError. ``done`` is called once they are stored."""
+    def acknowledge(
+        self,
+        member_id: str,
+        acknowledgements: Sequence[Acknowledgement],
+        done: Acknowledged,
+        errors: Mapping[int, str] = NO_ERRORS,
+    ) -> None:
+        """Apply a member's acknowledgements, or raise a KafkaError. ``done`` is called once they are stored.
+
+        ``errors`` says why records have failed, by offset.
+        """
         state = self._serving()
         if state is None:
             raise InvalidRecordState("the member holds no records of this partition")
         now_ms = self._now_ms()
         state.acknowledge(member_id, acknowledgements, now_ms)
+        for offset, error in errors.items():
+            if len(self._errors) < MAX_KEPT_ERRORS and state.is_dead(offset):
+                self._errors.setdefault(offset, error[:MAX_ERROR_CHARACTERS])
+
         self._expire_at(now_ms + state.rules.lock_ms)
         self._when_stored(done)
         self._changed()
@@ -431,7 +451,9 @@ class LedQueue:
                 if (failure := await stored) is not None:
                     raise failure
                 self._serving()
-                offsets = await self._parts.dead_letters.write(self.key.group_id, self.partition, dead, state.rules)
+                offsets = await self._parts.dead_letters.write(
+                    self.key.group_id, self.partition, dead, state.rules, self._errors
+                )
             except KafkaError as error:
                 if self.error is None:
                     self._report("can't write its dead letters, so their records stay in the queue", error)
@@ -442,6 +464,7 @@ class LedQueue:
             else:
                 backoff.reset()
                 state.finish_dead_letters(offsets)
+                self._errors = {offset: error for offset, error in self._errors.items() if state.is_dead(offset)}
                 self._changed()
 
         self._is_writing_dead_letters = False

@@ -369,6 +369,11 @@ class SharePartition:
                 found += [(offset, run.deliveries, run.state) for offset in offsets]
         return found
 
+    def is_dead(self, offset: int) -> bool:
+        """Whether a record waits for its dead letter."""
+        is_known = self.start_offset <= offset < self.end_offset
+        return is_known and self._runs[self._index_of(offset)].state in (EXHAUSTED, REJECTED)
+
     def finish_dead_letters(self, offsets: Iterable[int]) -> None:
         """Mark these records as done, now that their dead letters are written."""
         for offset in offsets:

@@ -19,6 +19,8 @@ class AcknowledgementBatch:
     acknowledge_types: list[int] = field(Array(Int8), "0+")
     is_put_back: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     """WalrusMQ only: releasing these records doesn't count towards their delivery limit."""
+    error: str = field(String, "0+", tag=FIRST_OWN_TAG + 1)
+    """WalrusMQ only: why the first of these records has failed, for its dead letter."""
 
 
 @struct

@@ -35,7 +35,7 @@ class Letters:
 
     async def write(self, *offsets, **rules):
         dead = [(offset, 2, State.REJECTED) for offset in offsets]
-        return await self._writer.write("g", self.source, dead, RULES._replace(**rules))
+        return await self._writer.write("g", self.source, dead, RULES._replace(**rules), {})
 
     async def write_all(self, *offsets):
         """The offsets of each write."""
@@ -79,15 +79,20 @@ async def test_a_letter_copies_its_own_record_into_the_matching_partition(letter
         "__dlq.errors.group": b"g",
         "__dlq.errors.delivery.count": b"2",
         "__dlq.errors.message": b"Offset rejected by client.",
+        "__dlq.errors.topic.id": letters.source.topic_id.hex().encode(),
+        "__dlq.errors.timestamp": b"5",
+        "__dlq.errors.whole": b"true",
     }
     assert (letters.counts.dead_letters, letters.source.log.file.handle.is_pinned) == (6, False)
 
 
 @pytest.mark.parametrize("limit", ["topic", "batch", "read"])
 async def test_letters_that_do_not_fit_into_one_write_follow_in_the_next(letters, monkeypatch, limit):
-    await create_topic(letters.wire, "dlq.t", max_message_bytes="2700" if limit == "topic" else "9000", **TAKES_LETTERS)
+    await create_topic(letters.wire, "dlq.t", max_message_bytes="3000" if limit == "topic" else "9000", **TAKES_LETTERS)
     if limit != "topic":
-        monkeypatch.setattr(dead_letters, "READ_BYTES" if limit == "read" else "MAX_BATCH_BYTES", 2700)
+        monkeypatch.setattr(
+            dead_letters, "READ_BYTES" if limit == "read" else "MAX_BATCH_BYTES", 2700 if limit == "read" else 3000
+        )
     for _ in range(5):
         await put(letters.wire, bytes(500), key=bytes(500), partition=3)
 
@@ -105,6 +110,22 @@ async def test_a_record_that_is_too_large_for_the_topic_gets_a_letter_without_a_
     assert await letters.write_all(0, 1) == [[0], [1]]
     assert [(each.key, each.value) for each in letters.found()] == [(None, b"small"), (None, None)]
     assert f"offset 1 of {letters.source} is too large for dlq.t" in caplog.text
+
+
+async def test_a_letter_has_its_records_headers_unless_they_are_too_many(letters, monkeypatch):
+    monkeypatch.setattr(dead_letters, "MAX_COPIED_HEADERS", 3)
+    await create_topic(letters.wire, "dlq.t", **TAKES_LETTERS)
+    own = (("trace", b"1"), ("trace", None), ("\udcff", b""))
+    records = [Record(0, 5, b"k", b"v", own), Record(1, 6, b"k", b"v", 2 * own)]
+    await put_batch(letters.wire, encode_batch(records), partition=3)
+
+    await letters.write_all(0, 1)
+    whole, bare = letters.found()
+    assert (whole.value, whole.headers[:4]) == (b"v", (*own, ("__dlq.errors.topic", b"t")))
+    assert (bare.value, bare.headers[-2:]) == (
+        None,
+        (("__dlq.errors.timestamp", b"6"), ("__dlq.errors.whole", b"false")),
+    )
 
 
 async def test_a_deleted_record_gets_a_letter_without_a_copy(letters):

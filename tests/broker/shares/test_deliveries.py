@@ -79,6 +79,7 @@ async def test_members_get_different_records_and_only_the_holder_acknowledges(no
         assert backlogs(node) == [(4, 3)]
         assert await a.acknowledge((0, 0, ACCEPT), (1, 1, RELEASE)) == OK
         assert acquired(await b.fetch((2, 2, REJECT))) == [(1, b"1", 2), (3, b"3", 1)]
+        await until(lambda: node.services.shares().counts.dead_letters == 1)
         assert node.services.shares().delivery_counts(GROUP, "t", 0) == {1: 2, 3: 1}
         assert backlogs(node) == [(2, 2)]
 
@@ -381,7 +382,7 @@ async def test_a_record_is_done_only_once_its_dead_letter_is_written(
         await until(lambda: backlogs(node) == [(0, 0)])
     found = await letters(node)
     assert [each.value for each in found] == [b"rejected", b"released", None]
-    assert dict(found[1].headers) == {
+    assert dict(found[1].headers[:6]) == {
         "__dlq.errors.topic": b"t", "__dlq.errors.partition": b"0", "__dlq.errors.offset": b"1",
         "__dlq.errors.group": b"g", "__dlq.errors.delivery.count": b"2",
         "__dlq.errors.message": b"Offset delivery count exceeded the threshold.",
@@ -560,9 +561,9 @@ async def test_an_operator_sees_and_ends_the_locks_of_just_the_queues_that_they_
         shares = node.services.shares()
 
         assert sorted(shares.queues()) == [
-            (GROUP, "t", 0, 0, 3, 3, 1),
-            (GROUP, "t", 1, 1, 1, 1, 1),
-            ("other", "t", 0, 0, 3, 3, 1),
+            (GROUP, "t", 0, 0, 3, 3, 1, 3),
+            (GROUP, "t", 1, 1, 1, 1, 1, 2),
+            ("other", "t", 0, 0, 3, 3, 1, 3),
         ]
         assert (shares.delivery_counts(GROUP, "t", 1), shares.runs("other", "t", 1)) == ({1: 1}, None)
         assert [shares.count_locked(ShareKey(GROUP, topic_id, index)) for index in range(3)] == [3, 1, 0]

@@ -134,10 +134,11 @@ async def give_up_all(servers, topic="jobs", **login):
 @pytest.mark.medium
 @pytest.mark.traceback
 @pytest.mark.parametrize(
-    ("configs", "expected"), [({}, [b"a", b"b"]), ({COPIES: "false"}, [None, None]), ({DEAD_LETTERS: ""}, None)]
+    ("configs", "expected"),
+    [({}, [b"a", b"b", b"reject me"]), ({COPIES: "false"}, [None] * 3), ({DEAD_LETTERS: ""}, None)],
 )
 @pytest.mark.parametrize("topic", ["jobs", "j" * 249], ids=["short", "long"])
-async def test_a_job_that_runs_out_of_attempts_is_kept_and_a_rejected_one_isnt(node, configs, expected, topic):
+async def test_a_job_that_runs_out_of_attempts_or_is_rejected_is_kept(node, configs, expected, topic):
     servers = node.bootstrap_servers
     async with Admin(servers) as admin, Producer(servers) as producer:
         await admin.create_topic(topic, partitions=2)

@@ -12,6 +12,7 @@ from walrusmq.broker.lifecycle import Phase
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.shares.group_rules import GroupRules
 from walrusmq.broker.shares.led_queue import LedQueue, QueueParts
+from walrusmq.broker.shares.outcomes import Outcomes
 from walrusmq.broker.shares.reading import FetchLimits, Reader
 from walrusmq.broker.shares.share_partition import Counts, Rules, State, Verdict
 from walrusmq.protocol.errors import (
@@ -51,6 +52,7 @@ class Leader:
             reader=Reader(),
             dead_letters=DeadLetterTopic(self),
             counts=Counts(),
+            outcomes=Outcomes(),
             tasks=Tasks(logging.getLogger("walrusmq.shares")),
             lines=LogBudget(1000),
             on_closed=lambda queue: bench.note(f"closed with {type(queue.error).__name__}"),
@@ -134,7 +136,7 @@ class DeadLetterTopic:
     def topic_for(self, source, rules):
         return rules.dead_letter_topic
 
-    async def write(self, group_id, source, dead, rules):
+    async def write(self, group_id, source, dead, rules, errors):
         assert (group_id, source, rules.dead_letter_topic) == ("g", self._leader.partition, "dlq.t")
         self._leader.bench.note(f"letter {dead[0][0]} of {len(dead)}")
         await asyncio.sleep(1)

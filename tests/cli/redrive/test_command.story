@@ -21,31 +21,28 @@ $ redrive dlq --to missing
 ! walrusmq redrive: there is no topic missing: `walrusmq topics list -b 127.0.0.1:19091` shows them
 = exit 1
 $ redrive dlq --dry-run
-! Every group that reads orders gets these records again, not only the one that failed.
-! Groups with offsets in orders: billing, workers.
+! Warning: every group that reads orders gets these records again, including billing, workers. To reach only one group, use --group, and --to with a topic that only it reads.
 | would send 5 letters to orders
 $ redrive dlq --dry-run -n 2 --json
-! Every group that reads orders gets these records again, not only the one that failed.
-! Groups with offsets in orders: billing, workers.
+! Warning: every group that reads orders gets these records again, including billing, workers. To reach only one group, use --group, and --to with a topic that only it reads.
 | {"topic": "dlq", "dry_run": true, "sent": {"orders": 2}, "skipped": 0, "stopped_at": []}
 >>> refuse("OffsetCommit", "GROUP_AUTHORIZATION_FAILED")
-$ redrive dlq
+$ redrive dlq --yes
+! Warning: every group that reads orders gets these records again, including billing, workers. To reach only one group, use --group, and --to with a topic that only it reads.
 ! walrusmq redrive: offset 0 of dlq-0 can't be sent back: committing for group walrusmq-redrive in dlq-0: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). The next run begins there
 ! walrusmq redrive: offset 0 of dlq-1 can't be sent back: committing for group walrusmq-redrive in dlq-1: GROUP_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). The next run begins there
 | sent no letters
 = exit 1
 >>> commit("walrusmq-redrive", dlq=[0, 0]); watch_cursor(); show_bar()
-$ redrive dlq
+$ redrive dlq --yes
 ~ bar: reading dlq-0 (4 of 4)
 ~ bar: reading dlq-1 (1 of 1)
-~ 0 s: OffsetCommit [(0, 0)]
-~ no bar
-! Every group that reads orders gets these records again, not only the one that failed.
 ~ bar: asking for groups (1 of 1)
 ~ no bar
 ~ bar: asking for groups (3 of 3)
 ~ no bar
-! Groups with offsets in orders: billing, workers.
+! Warning: every group that reads orders gets these records again, including billing, workers. To reach only one group, use --group, and --to with a topic that only it reads.
+~ 0 s: OffsetCommit [(0, 0)]
 ~ bar: dlq-0: 1 letter (0 of 4)
 ~ 0 s: OffsetCommit [(0, 1)]
 ~ bar: dlq-0: 3 letters (2 of 4)
@@ -64,17 +61,15 @@ $ consume orders -p 1 --format '{value} {headers}' -n 4
 | c own=1
 | d own=1
 >>> commit("walrusmq-redrive", dlq=[5, 1]); watch_cursor(); before("Produce", lambda: send("dlq", "late"), times=1)
-$ redrive dlq --to orders -n 9
+$ redrive dlq --to orders -n 9 --yes
 ~ bar: reading dlq-0 (4 of 4)
 ~ bar: reading dlq-0 (4 of 4)
-~ 0 s: OffsetCommit [(0, 0)]
-~ no bar
-! Every group that reads orders gets these records again, not only the one that failed.
 ~ bar: asking for groups (1 of 1)
 ~ no bar
 ~ bar: asking for groups (3 of 3)
 ~ no bar
-! Groups with offsets in orders: billing, workers.
+! Warning: every group that reads orders gets these records again, including billing, workers. To reach only one group, use --group, and --to with a topic that only it reads.
+~ 0 s: OffsetCommit [(0, 0)]
 ~ bar: dlq-0: 1 letter (0 of 4)
 ~ 0 s: OffsetCommit [(0, 1)]
 ~ bar: dlq-0: 3 letters (2 of 4)
@@ -92,10 +87,7 @@ $ redrive dlq --to orders -n 9
 >>> send("dlq", "h", headers=origin("bad name", 0, 0)); send("dlq", "i", headers=origin("orders", 0, "1" * 19))
 >>> send("dlq", [bytes(range(256))], 1, headers=origin("small", 0, 0)); send("dlq", "k", 1, headers=origin("orders", 0, 0))
 $ redrive dlq --json
-! Every group that reads orders gets these records again, not only the one that failed.
-! Groups with offsets in orders: billing.
 ! walrusmq redrive: offset 1 of dlq-0 can't be sent back: no header says where it came from, so dlq may be no dead-letter topic (see --to). The next run begins there, and --skip passes over it
-! Every group that reads small gets these records again, not only the one that failed.
 ! walrusmq redrive: offset 0 of dlq-1 can't be sent back: 1 record for small-0: MESSAGE_TOO_LARGE (a batch of 326 bytes: small-0 accepts at most 200). The next run begins there, and --skip passes over it
 | {"topic": "dlq", "dry_run": false, "sent": {"orders": 1}, "skipped": 0, "stopped_at": [{"partition": 0, "offset": 1}, {"partition": 1, "offset": 0}]}
 = exit 1
@@ -103,7 +95,6 @@ $ redrive dlq --json
 $ redrive dlq
 ! walrusmq redrive: offset 1 of dlq-0 can't be sent back: no header says where it came from, so dlq may be no dead-letter topic (see --to). The next run begins there, and --skip passes over it
 ~ 0 s: OffsetCommit [(1, 0)]
-! Every group that reads small gets these records again, not only the one that failed.
 ! walrusmq redrive: offset 0 of dlq-1 can't be sent back: 1 record for small-0: MESSAGE_TOO_LARGE (a batch of 326 bytes: small-0 accepts at most 200). The next run begins there, and --skip passes over it
 | sent no letters
 = exit 1
@@ -114,9 +105,6 @@ $ redrive dlq --skip
 ! offset 4 of dlq-0 can't be sent back: its topic __consumer_offsets is internal
 ! offset 5 of dlq-0 can't be sent back: its header dead-letter-partition isn't a number
 ! offset 6 of dlq-0 can't be sent back: its header dead-letter-offset isn't a number
-! Every group that reads orders gets these records again, not only the one that failed.
-! Groups with offsets in orders: billing.
-! Every group that reads small gets these records again, not only the one that failed.
 | sent 2 letters to orders, passing over 8
 $ consume orders
 | a
@@ -124,8 +112,6 @@ $ consume orders
 | k
 >>> send("dlq", "lm", headers=origin("orders", 0, 0)); refuse("Produce", "TOPIC_AUTHORIZATION_FAILED")
 $ redrive dlq --skip
-! Every group that reads orders gets these records again, not only the one that failed.
-! Groups with offsets in orders: billing.
 ! walrusmq redrive: offset 9 of dlq-0 can't be sent back: 1 record for orders-0: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). The next run begins there
 | sent no letters
 = exit 1
@@ -136,7 +122,6 @@ $ redrive dlq --skip
 = exit 1
 >>> send("dlq", "no", 1); topic("plain")
 $ redrive dlq --to plain
-! Every group that reads plain gets these records again, not only the one that failed.
 | sent 4 letters to plain
 
 ## Each writer's headers are taken off, and earlier ones stay
@@ -146,7 +131,6 @@ $ redrive dlq --to plain
 >>> send("dlq", "c", headers=[*origin("first", 0, 0), *origin("orders", "0000", 0, "__connect.errors."), ("own", b"2")])
 >>> send("dlq", "d", headers=[*origin("first", 0, 0), *origin("orders", 0, 0)])
 $ redrive dlq
-! Every group that reads orders gets these records again, not only the one that failed.
 | sent 4 letters to orders
 $ consume orders --format '{value} {headers}'
 | a own=1
@@ -161,7 +145,11 @@ $ consume orders --format '{value} {headers}'
 >>> send("dlq", [None], headers=share("orders", 2, 0)); send("dlq", [None], headers=share("orders", 0, 99))
 >>> send("dlq", [None], headers=share("orders", "x", 0)); topic("copy")
 $ redrive dlq --skip --to copy
-! Every group that reads copy gets these records again, not only the one that failed.
+! Warning: 2 jobs would go back without headers. Their topics no longer have them, and their dead letters have only the key and value.
+! walrusmq redrive: refused because of the warning above. To go ahead anyway, add --yes
+= exit 1
+$ redrive dlq --skip --to copy --yes
+! Warning: 2 jobs would go back without headers. Their topics no longer have them, and their dead letters have only the key and value.
 ! offset 5 of dlq-0 can't be sent back: it has no copy of its record, and offset 1 of orders-1 is gone
 ! offset 6 of dlq-0 can't be sent back: it has no copy of its record, and offset 0 of orders-2 is gone
 ! offset 7 of dlq-0 can't be sent back: it has no copy of its record, and offset 99 of orders-0 is gone
@@ -193,19 +181,16 @@ $ redrive dlq --skip
 $ redrive dlq --dry-run
 ~ 0 s: ListOffsets [0, 1, 2]
 ~ 0 s: ListOffsets [0, 1, 2]
-! Every group that reads jobs gets these records again, not only the one that failed.
 | would send 9 letters to jobs
 >>> watch_reads(); limit("redrive.original_records.MAX_KEPT_BYTES", 6 * 402)
 $ redrive dlq --dry-run
 ~ 0 s: ListOffsets [0, 1, 2]
 ~ 0 s: ListOffsets [0, 1, 2]
-! Every group that reads jobs gets these records again, not only the one that failed.
 | would send 9 letters to jobs
 >>> watch_reads(); limit("redrive.original_records.MAX_KEPT_BYTES", 3 * 402); limit("redrive.original_records.MAX_PARTITIONS_PER_READ", 1)
 $ redrive dlq --to copy
 ~ 0 s: ListOffsets [0, 1, 2]
 ~ 0 s: ListOffsets [0, 1, 2]
-! Every group that reads copy gets these records again, not only the one that failed.
 | sent 9 letters to copy
 $ consume copy
 | 0a
@@ -230,8 +215,6 @@ $ redrive dlq
 |
 $ redrive dlq --yes
 ! Warning: if prices is compacted, these records replace newer values. Checking that needs the right DESCRIBE_CONFIGS.
-! Every group that reads orders gets these records again, not only the one that failed.
-! Every group that reads prices gets these records again, not only the one that failed.
 | sent 1 letter to orders, 1 letter to prices
 >>> send("dlq", [(key, "1") for key in "abcdefgh"], headers=origin("orders", 0, 0))
 $ redrive dlq
@@ -243,7 +226,6 @@ $ redrive dlq
 ! Warning: records return to their old partitions of orders, but producers put some of their keys elsewhere. To place dead letters by key, send them with produce --json --repartition instead.
 ! Cluster: 127.0.0.1:19091
 ! Send the records anyway? [y/N]: y
-! Every group that reads orders gets these records again, not only the one that failed.
 | sent 8 letters to orders
 
 ## A compacted topic keeps its newer values
@@ -251,21 +233,17 @@ $ redrive dlq
 >>> for offset, key in ((1, "b"), (0, "a"), (2, "c")):
 ...     await send("dlq", [(key, "1")], headers=origin("prices", 0, offset))
 $ redrive dlq --dry-run --skip
-! Every group that reads prices gets these records again, not only the one that failed.
 ! offset 1 of dlq-0 can't be sent back: prices is compacted, and the key has a newer value or was deleted (--overwrite sends it anyway)
 ! offset 2 of dlq-0 can't be sent back: prices is compacted, and the key has a newer value or was deleted (--overwrite sends it anyway)
 | would send 1 letter to prices, passing over 2
 $ redrive dlq --dry-run --overwrite
-! Every group that reads prices gets these records again, not only the one that failed.
 | would send 3 letters to prices
 >>> refuse("DescribeConfigs", "TOPIC_AUTHORIZATION_FAILED")
 $ redrive dlq --dry-run
 ! Warning: if prices is compacted, these records replace newer values. Checking that needs the right DESCRIBE_CONFIGS.
-! Every group that reads prices gets these records again, not only the one that failed.
 | would send 3 letters to prices
 >>> send("dlq", [("b", "1")], 1, headers=origin("orders", 0, 0)); limit("redrive.latest_values.MAX_KEYS", 3)
 $ redrive dlq --dry-run --skip --to prices
-! Every group that reads prices gets these records again, not only the one that failed.
 ! offset 1 of dlq-0 can't be sent back: prices is compacted, and the key has a newer value or was deleted (--overwrite sends it anyway)
 ! offset 2 of dlq-0 can't be sent back: prices is compacted, and the key has a newer value or was deleted (--overwrite sends it anyway)
 ! walrusmq redrive: offset 0 of dlq-1 can't be sent back: prices is compacted, and may have a newer value for its key (--overwrite sends it anyway). The next run begins there
@@ -279,9 +257,8 @@ $ redrive dlq --dry-run
 >>> send("dlq", [(key, "1") for key in "abcdefgh"], 1, headers=origin("orders", 0, 0))
 $ redrive dlq --dry-run --overwrite
 ! Warning: records return to their old partitions of orders, but producers put some of their keys elsewhere. To place dead letters by key, send them with produce --json --repartition instead.
-! Every group that reads prices gets these records again, not only the one that failed.
-! Every group that reads orders gets these records again, not only the one that failed.
-| would send 9 letters to orders, 3 letters to prices
+! Left out 1 letter whose record another letter has brought back.
+| would send 8 letters to orders, 3 letters to prices
 
 ## From a retry topic only what was given up goes back
 >>> from walrusmq.cli.redrive.retry_topics import GIVEN_UP, MAX_ROUNDS, RETRY_AT
@@ -290,7 +267,6 @@ $ redrive dlq --dry-run --overwrite
 >>> send("dlq", "c", headers=first); send("dlq", "d", headers=[*first, (RETRY_AT, b"1")])
 $ redrive dlq
 ~ 0 s: OffsetCommit [(0, 1)]
-! Every group that reads orders gets these records again, not only the one that failed.
 ~ 0 s: OffsetCommit [(0, 2)]
 ~ 0 s: OffsetCommit [(0, 4)]
 ! dlq is a retry topic. Left out 2 records that process retries itself (see --all-copies).
@@ -302,12 +278,10 @@ $ consume orders
 >>> limit("redrive.retry_topics.MAX_SURVEYED_OFFSETS", 2); send("dlq", "e", 1, headers=first); send("dlq", "f", 1, headers=first + again)
 >>> send("dlq", "g", 1, headers=first + again * (MAX_ROUNDS - 1)); send("dlq", "h", 1, headers=origin("orders", 0, 0, "__connect.errors."))
 $ redrive dlq --dry-run --all-copies
-! Every group that reads orders gets these records again, not only the one that failed.
 | would send 4 letters to orders
 >>> watch_cursor()
 $ redrive dlq
 ~ 0 s: OffsetCommit [(1, 2)]
-! Every group that reads orders gets these records again, not only the one that failed.
 ~ 0 s: OffsetCommit [(1, 3)]
 ~ 0 s: OffsetCommit [(1, 4)]
 ! dlq is a retry topic. Left out 2 records that process retries itself (see --all-copies).
@@ -335,7 +309,6 @@ $ redrive dlq --dry-run
 ~ 0 s: ListOffsets [1]
 ~ 0 s: ListOffsets [2]
 ~ 0 s: ListOffsets [2]
-! Every group that reads jobs gets these records again, not only the one that failed.
 ~ 0 s: ListOffsets [2]
 ! walrusmq redrive: offset 2 of dlq-0 can't be sent back: finding an offset of jobs-2: TOPIC_AUTHORIZATION_FAILED (the broker's ACLs don't allow this). The next run begins there
 | would send 2 letters to jobs
@@ -344,13 +317,12 @@ $ redrive dlq --dry-run
 >>> limit("redrive.original_records.MAX_KEPT_BYTES", 804); watch_reads()
 >>> send("dlq", [None], 1, headers=share("jobs", 0, 1)); send("dlq", [None], 1, headers=share("jobs", 0, 9))
 >>> send("dlq", [None], 1, headers=share("jobs", 0, 1)); send("dlq", [None], 1, headers=share("jobs", 2, 1))
-$ redrive dlq --dry-run --skip
+$ redrive dlq --dry-run --skip --all-copies
 ~ 0 s: ListOffsets [0, 1, 2]
 ~ 0 s: ListOffsets [0, 1, 2]
 ~ 0 s: ListOffsets [0]
 ~ 0 s: ListOffsets [0]
 ~ 0 s: ListOffsets [0]
-! Every group that reads jobs gets these records again, not only the one that failed.
 ~ 0 s: ListOffsets [1, 2]
 ~ 0 s: ListOffsets [1, 2]
 ~ 0 s: ListOffsets [0]

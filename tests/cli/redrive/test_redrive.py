@@ -10,7 +10,9 @@ from support.waiting import PATIENCE_S, eventually, until
 from walrusmq.blocking import Admin, Producer, ShareConsumer
 from walrusmq.cli import main
 from walrusmq.cli.redrive import run as redrive
+from walrusmq.cli.redrive.progress import Progress
 from walrusmq.client import Acl, Consumer
+from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.testing import Broker
 
 
@@ -56,7 +58,7 @@ def test_the_letters_of_process_return_as_they_were_and_only_once(broker, run):
     asyncio.run(fail_all())
     said = run("orders", "--dry-run")
     assert said.out == "would send 2 letters to orders\n"
-    assert "Every group that reads orders gets these records again" in said.err
+    assert "gets these records again" not in said.err  # no other group reads the topic
     assert contents(broker, "orders") == before
     assert run("orders", "--max", "1").out == "sent 1 letter to orders\n"
     assert json.loads(run("orders", "--json").out)["sent"] == {"orders": 1}
@@ -85,7 +87,7 @@ def test_the_letters_of_a_share_group_return_with_their_records_headers(broker, 
             (b"k", b"c", b"c"),
         ]
 
-        admin.reset_group(redrive.CURSOR, "earliest", f"dlq.{topic}")
+        admin.reset_group(REDRIVE_CURSOR, "earliest", f"dlq.{topic}")
         admin.delete_topic(topic)
         admin.create_topic(topic)
         said = run(topic, code=0 if has_copy else 1)
@@ -108,7 +110,7 @@ def test_a_job_that_a_queue_has_given_up_returns_without_any_config(broker, run)
 def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run, monkeypatch):
     broker.create_topic("busy")
     write_letters(broker, "busy", *"abcde")
-    commit, commits = redrive._commit, []
+    commit, commits = Progress.commit, []
 
     async def fail_once(*arguments):
         commits.append(arguments)
@@ -119,7 +121,7 @@ def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run,
         await commit(*arguments)
 
     monkeypatch.setattr(redrive, "DEAD_LETTERS_PER_COMMIT", 1)
-    monkeypatch.setattr(redrive, "_commit", fail_once)
+    monkeypatch.setattr(Progress, "commit", fail_once)
     run("busy", code=130)
     run("busy")
     assert b"".join(values_in(broker, "busy")) == b"abbcde"
@@ -172,7 +174,7 @@ def test_a_cursor_beyond_an_open_transaction_does_not_start_over(broker, run):
     with Producer(broker.bootstrap_servers, transactional_id="letters") as producer, producer.transaction():
         producer.send("dlq.open", "unfinished")
         with Admin(broker.bootstrap_servers) as admin:
-            admin.reset_group(redrive.CURSOR, admin.find_offsets("dlq.open"))
+            admin.reset_group(REDRIVE_CURSOR, admin.find_offsets("dlq.open"))
         assert run("open").out == "sent no letters\n"
 
 
@@ -198,10 +200,10 @@ def test_missing_rights_stop_a_run_without_passing_or_repeating_a_letter(capsys)
         write_letters(broker, "t", "a", "b")
         write_letters(broker, "t", "c", topic="other")
         with Admin(broker.bootstrap_servers) as admin:
-            admin.create_acls([Acl.allow("ANONYMOUS", "describe", group=redrive.CURSOR)])
+            admin.create_acls([Acl.allow("ANONYMOUS", "describe", group=REDRIVE_CURSOR)])
             assert "GROUP_AUTHORIZATION_FAILED" in run(1)
             assert values_in(broker, "t") == []
-            admin.create_acls([Acl.allow("ANONYMOUS", "read", group=redrive.CURSOR)])
+            admin.create_acls([Acl.allow("ANONYMOUS", "read", group=REDRIVE_CURSOR)])
             for user in ("somebody", "ANONYMOUS"):  # first it may not even describe the topic
                 admin.create_acls([Acl.allow(user, "read", topic="other")])
                 assert "offset 2 of dlq.t-0 can't be sent back" in run(1)
@@ -214,7 +216,7 @@ def test_a_topic_without_letters_gets_no_cursor(broker, run):
     broker.send("dlq.mistaken", "an ordinary record")
     assert "dlq.mistaken may be no dead-letter topic" in run("mistaken", code=1).err
     with Admin(broker.bootstrap_servers) as admin:
-        assert "dlq.mistaken" not in {where.topic for where in admin.group_offsets(redrive.CURSOR)}
+        assert "dlq.mistaken" not in {where.topic for where in admin.group_offsets(REDRIVE_CURSOR)}
 
 
 def test_a_compacted_topic_keeps_its_newer_values_and_deletions_unless_that_is_allowed(broker, run):
@@ -243,6 +245,7 @@ def test_the_letters_of_spring_and_connect_return_and_the_groups_that_get_them_a
     spring = {
         "kafka_dlt-exception-message": "no",
         "kafka_dlt-original-topic": "java",
+        "kafka_dlt-original-consumer-group": "spring",
         "kafka_dlt-original-partition": (1).to_bytes(4),
         "kafka_dlt-original-offset": (7).to_bytes(8),
     }
@@ -250,15 +253,19 @@ def test_the_letters_of_spring_and_connect_return_and_the_groups_that_get_them_a
         "__connect.errors.topic": "java",
         "__connect.errors.partition": "2",
         "__connect.errors.offset": "7",
+        "__connect.errors.connector.name": "sink",
         "__connect.errors.stage": "VALUE_CONVERTER",
     }
     broker.create_topic("java", partitions=3)
     with Producer(broker.bootstrap_servers) as producer, Admin(broker.bootstrap_servers) as admin:
         producer.send("dlq.java", "spring", headers={"trace": "1", **spring})
         producer.send("dlq.java", "connect", headers=connect)
-        admin.reset_group("sink", "earliest", "java")
+        for group in ("connect-sink", "spring"):
+            admin.reset_group(group, "earliest", "java")
 
-    assert "Groups with offsets in java: sink." in run("java").err
+    assert "again, including connect-sink. " in run("java", "--group", "spring", code=1).err
+    assert "again, including spring. " in run("java", "--group", "connect-sink", code=1).err
+    run("java", "--yes")
     assert contents(broker, "java") == [(1, None, b"spring", (("trace", b"1"),)), (2, None, b"connect", ())]
 
 

@@ -286,7 +286,9 @@ class Skip:
 
             async with Producer(self.bootstrap, compression_type=CODEC) as producer:
                 writer = DeadLetterWriter(self.admin, consumer, producer)
-                return await writer.keep(where, start, end, topic=topic, reason=f"{verb} for group {self.group}")
+                return await writer.keep(
+                    where, start, end, topic=topic, group=self.group, reason=f"{verb} for group {self.group}"
+                )
 
     async def _check_unmoved(self, where: TopicPartition, offset: int) -> None:
         """Raise Failed if the group has left the span that was kept."""

@@ -8,6 +8,7 @@ from walrusmq.cli.records.record_spans import read_span
 from walrusmq.cli.redrive.dead_letters import OF_PROCESS
 from walrusmq.cli.topics.setting_effects import is_compacted, readable_configs
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
+from walrusmq.protocol.dead_letters import HOLDS_DEAD_LETTERS
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.offset_commit import REDRIVE_CURSOR
 from walrusmq.runtime.timing import clocks
@@ -19,7 +20,7 @@ MAX_BATCH_BYTES = 2**31 - 1
 MAX_COMPARED_DEAD_LETTERS = 100_000
 MAX_COMPARED_AGE = timedelta(hours=1)
 """An older dead letter doesn't count as a record's copy, because retention may delete it soon."""
-ORIGIN_HEADERS = (OF_PROCESS.header("topic"), OF_PROCESS.header("partition"), OF_PROCESS.header("offset"))
+ORIGIN_HEADERS = tuple(map(OF_PROCESS.header, ("topic", "partition", "offset", "group", "timestamp")))
 
 
 class DeadLetterWriter:
@@ -30,14 +31,14 @@ class DeadLetterWriter:
         self._consumer = consumer
         self._producer = producer
 
-    async def keep(self, where: TopicPartition, start: int, end: int, *, topic: str, reason: str) -> int:
+    async def keep(self, where: TopicPartition, start: int, end: int, *, topic: str, group: str, reason: str) -> int:
         """Make sure that ``topic`` has a dead letter for each record of a span. Returns the number of records."""
         await self._prepare(topic, origin=where.topic)
         waiting = await self._pending_dead_letters(topic)
 
         kept = 0
         async for records in read_span(self._consumer, where, start, end):
-            dead_letters = [_dead_letter_for(record, reason) for record in records]
+            dead_letters = [_dead_letter_for(record, group, reason) for record in records]
             await self._send(
                 topic, [dead_letter for dead_letter in dead_letters if _identity(dead_letter) not in waiting]
             )
@@ -62,6 +63,8 @@ class DeadLetterWriter:
 
         configs = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
         origin_configs = await readable_configs(self._admin, origin)
+        if HOLDS_DEAD_LETTERS in origin_configs:  # the broker knows that config
+            configs[HOLDS_DEAD_LETTERS] = "true"
         if limit := origin_configs.get("max.message.bytes"):
             configs["max.message.bytes"] = str(min(int(limit) + HEADER_ROOM_BYTES, MAX_BATCH_BYTES))
 
@@ -72,10 +75,7 @@ class DeadLetterWriter:
                 raise
 
     async def _pending_dead_letters(self, topic: str) -> set[bytes]:
-        """The recent dead letters that ``redrive`` has yet to send.
-
-        A bad record often stops several groups. With a dead letter from each, every group would get it several times.
-        """
+        """The recent dead letters that ``redrive`` has yet to send. A skip that is repeated adds none to them."""
         where = TopicPartition(topic, 0)
         sent = await self._admin.group_offsets(REDRIVE_CURSOR)
         recent = await self._admin.find_offsets(topic, clocks.wall_datetime() - MAX_COMPARED_AGE, partitions=[0])
@@ -89,8 +89,14 @@ class DeadLetterWriter:
         return waiting
 
 
-def _dead_letter_for(record: Record, reason: str) -> Record:
-    origin = (record.topic.encode(), b"%d" % record.partition, b"%d" % record.offset)
+def _dead_letter_for(record: Record, group: str, reason: str) -> Record:
+    origin = (
+        record.topic.encode(),
+        b"%d" % record.partition,
+        b"%d" % record.offset,
+        group.encode(),
+        b"%d" % record.timestamp,
+    )
     error = (OF_PROCESS.header("error"), reason.encode())
     return record._replace(headers=(*record.headers, *zip(ORIGIN_HEADERS, origin, strict=True), error))
 

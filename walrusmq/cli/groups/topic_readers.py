@@ -5,7 +5,7 @@ import asyncio
 from walrusmq.cli.groups.lags import offsets_of_groups
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import listed, tell
+from walrusmq.cli.parsing.commands import tell
 from walrusmq.client import Admin, ClientError, TopicPartition
 
 MAX_SEARCH_S = 5
@@ -25,11 +25,6 @@ class TopicReaders:
         """Whether the search has failed."""
         self.share_groups: set[str] = set()
         self.stopped_groups: set[str] = set()
-
-    async def tell(self, topic: str) -> None:
-        """Print the groups that have offsets in a topic, as far as the user may see them."""
-        if readers := await self.of(topic):
-            tell(f"Groups with offsets in {topic}: {listed(readers)}.", err=True)
 
     async def of(self, topic: str) -> Readers:
         """The groups that have offsets in a topic. If they can't be found, this says so."""
