@@ -458,6 +458,14 @@ def clients() -> str:
                     "{{group}} in flight": top(total("walrus_share_in_flight_records", ALL, by="group")),
                 },
             ),
+            graph(
+                "Dead letters and failing queues",
+                "Letters wait for `walrusmq redrive`. Failures count once no job has succeeded for a minute.",
+                {
+                    "waiting in {{topic}}": top(of("walrus_dead_letters_waiting", CLUSTER)),
+                    "failures of {{consumergroup}}": top(of("walrus_share_failures_in_a_row", CLUSTER)),
+                },
+            ),
             stack(
                 "Queues: acknowledgements per second",
                 "Released records are delivered again.",

@@ -3,8 +3,8 @@ groups:
 - name: walrusmq
   rules:
   - record: alert:walrus_held
-    expr: 0 * max without (alertstate) ( ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing"} and on (job, instance) (up{job=~"walrusmq(-cluster)?"} == 0 or time() - process_start_time_seconds{job=~"walrusmq(-cluster)?"} < 60 or changes(kafka_brokers{job=~"walrusmq(-cluster)?"}[1m]) > 0) ) or ( (ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing", instance!=""} unless on (job, instance) up{job=~"walrusmq(-cluster)?"}) and on (job) (walrus_node_up{job=~"walrusmq(-cluster)?"} unless on (job, node_id) walrus_node_info{job=~"walrusmq(-cluster)?"}) ) or ( (ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing"} unless on (job) up{job=~"walrusmq(-cluster)?"} == 1) and on (job) (up{job=~"walrusmq(-cluster)?"} or absent(up{job="walrusmq"}) or absent(up{job="walrusmq-cluster"})) ) or ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus(ConsumerGroup|Transaction).+", alertstate="firing"} and on (job) walrus_topic_segments{job=~"walrusmq(-cluster)?",
-      state="unavailable"} > 0 unless on (job, consumergroup, topic) walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} ) or ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"WalrusSnapshotTooOld|WalrusPartitionStaleInSnapshot", alertstate="firing"} and on (job) (sum by (job) (walrus_raft_leader{job=~"walrusmq(-cluster)?"}) == 0 or changes(walrus_raft_term{job=~"walrusmq(-cluster)?"}[1m]) > 0) ) )
+    expr: 0 * max without (alertstate) ( ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing"} and on (job, instance) (up{job=~"walrusmq(-cluster)?"} == 0 or time() - process_start_time_seconds{job=~"walrusmq(-cluster)?"} < 60 or changes(kafka_brokers{job=~"walrusmq(-cluster)?"}[1m]) > 0) ) or ( (ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing", instance!=""} unless on (job, instance) up{job=~"walrusmq(-cluster)?"}) and on (job) (walrus_node_up{job=~"walrusmq(-cluster)?"} unless on (job, node_id) walrus_node_info{job=~"walrusmq(-cluster)?"}) ) or ( (ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus.+", alertstate="firing"} unless on (job) up{job=~"walrusmq(-cluster)?"} == 1) and on (job) (up{job=~"walrusmq(-cluster)?"} or absent(up{job="walrusmq"}) or absent(up{job="walrusmq-cluster"})) ) or ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"Walrus(ConsumerGroup|Queue|DeadLetters|Transaction).+", alertstate="firing"} and on (job)
+      walrus_topic_segments{job=~"walrusmq(-cluster)?", state="unavailable"} > 0 unless on (job, consumergroup, topic) (walrus_consumergroup_lag_seconds{job=~"walrusmq(-cluster)?"} or walrus_dead_letters_waiting{job=~"walrusmq(-cluster)?"}) ) or ( ALERTS{job=~"walrusmq(-cluster)?", alertname=~"WalrusSnapshotTooOld|WalrusPartitionStaleInSnapshot", alertstate="firing"} and on (job) (sum by (job) (walrus_raft_leader{job=~"walrusmq(-cluster)?"}) == 0 or changes(walrus_raft_term{job=~"walrusmq(-cluster)?"}[1m]) > 0) ) )
   - alert: WalrusNodeDown
     expr: up{job="walrusmq"} == 0 or ignoring (alertname, severity) (alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusNodeDown"} unless on (job, instance) up{job=~"walrusmq(-cluster)?"})
     for: 30s
@@ -167,6 +167,20 @@ groups:
     annotations:
       summary: '{{ $labels.consumergroup }} is {{ if $value }}{{ humanizeDuration $value }}{{ else }}far{{ end }} behind in {{ $labels.topic }}.'
       description: '`walrusmq doctor` says whether its consumers are stopped or stuck at a record, or a node is overloaded. Otherwise add consumers, or partitions if each has a consumer already.'
+  - alert: WalrusQueueFailing
+    expr: walrus_share_failures_in_a_row{job=~"walrusmq(-cluster)?"} >= 10 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusQueueFailing"}
+    labels:
+      severity: warning
+    annotations:
+      summary: '{{ $labels.consumergroup }} fails every job in {{ $labels.topic }}.'
+      description: Read its workers' logs. If something that they need is down, stop them before more jobs are given up.
+  - alert: WalrusDeadLettersWaiting
+    expr: walrus_dead_letters_waiting{job=~"walrusmq(-cluster)?"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusDeadLettersWaiting"}
+    labels:
+      severity: warning
+    annotations:
+      summary: Dead letters wait in {{ $labels.topic }}.
+      description: Their headers say what failed. Once that is fixed, `walrusmq redrive {{ $labels.topic }}` sends them back.
   - alert: WalrusGroupsWithoutMetrics
     expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0 or ignoring (alertname, severity) alert:walrus_held{job=~"walrusmq(-cluster)?", alertname="WalrusGroupsWithoutMetrics"}
     for: 5m

@@ -58,17 +58,17 @@ def test_without_an_offset_and_in_a_dry_run_it_only_shows_records(run, admin):
     assert admin.list_topics() == ["orders"]
 
 
-def test_the_good_records_are_kept_apart_and_only_once_for_all_groups(run, admin, walrus):
+def test_the_good_records_are_kept_apart_and_return_only_once_for_all_groups(run, admin, walrus):
     admin.reset_group("mailing", {SECOND: 2})
     result = json.loads(run(f"{SKIP} -o 3 --json").out)
     assert (result["skipped"]["offset"], result["good_records"]) == (3, 2)
     assert "1 good record before it" in run("groups skip mailing -p 1 -o 3 --wait 0").out
 
     assert admin.group_offsets("billing") == {FIRST: 1, SECOND: 4}
-    assert values(walrus, "dlq.orders.good") == [b"a", b"b"]
-    assert values(walrus, "dlq.orders") == [b"bad\x1b"]
+    assert values(walrus, "dlq.orders.good") == [b"a", b"b", b"b"]
+    assert [letter.header("dead-letter-group") for letter in walrus.records("dlq.orders")] == [b"billing", b"mailing"]
 
-    run("redrive dlq.orders.good")
+    run("redrive dlq.orders.good --yes")
     run("redrive dlq.orders")
     stored = [(record.key, record.value, record.headers) for record in walrus.records("orders") if record.partition]
     assert stored[5:] == stored[1:4]

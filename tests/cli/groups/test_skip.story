@@ -155,24 +155,27 @@ $ groups skip billing -t audit -o 0
 = exit 1
 $ groups skip billing -t audit -o 0 --wait 0 --dead-letter dlq.orders --yes
 ! Warning: group billing has only read orders so far, not audit.
-~ bar: reading dlq.orders-0 (1 of 1)
+~ bar: reading dlq.orders-0 (2 of 2)
 ~ bar: reading audit-0 (1 of 1)
 ~ no bar
 | TOPIC  PARTITION  OFFSET  KEY   VALUE
 | audit  0          0       null  g
 | skipped offset 0 of audit-0, and kept it in dlq.orders
 $ consume dlq.orders --json
-| {"topic": "dlq.orders", "partition": 0, "offset": 0, "timestamp": 1769860800000, "key": null, "value_base64": "/3h4eHh4eHh4eHh4eHh4eHh4eHh4", "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "3"}, {"name": "dead-letter-error", "value": "skipped for group billing"}]}
-| {"topic": "dlq.orders", "partition": 0, "offset": 1, "timestamp": 1769860800000, "key": null, "value": "g", "headers": [{"name": "dead-letter-topic", "value": "audit"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "0"}, {"name": "dead-letter-error", "value": "skipped for group billing"}]}
+| {"topic": "dlq.orders", "partition": 0, "offset": 0, "timestamp": 1769860800000, "key": null, "value_base64": "/3h4eHh4eHh4eHh4eHh4eHh4eHh4", "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "3"}, {"name": "dead-letter-group", "value": "billing"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "skipped for group billing"}]}
+| {"topic": "dlq.orders", "partition": 0, "offset": 1, "timestamp": 1769860800000, "key": null, "value_base64": "/3h4eHh4eHh4eHh4eHh4eHh4eHh4", "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "3"}, {"name": "dead-letter-group", "value": "mail"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "skipped for group mail"}]}
+| {"topic": "dlq.orders", "partition": 0, "offset": 2, "timestamp": 1769860800000, "key": null, "value": "g", "headers": [{"name": "dead-letter-topic", "value": "audit"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "0"}, {"name": "dead-letter-group", "value": "billing"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "skipped for group billing"}]}
 $ consume dlq.orders.good --json
-| {"topic": "dlq.orders.good", "partition": 0, "offset": 0, "timestamp": 1769860800000, "key": null, "value": "b", "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "1"}, {"name": "dead-letter-error", "value": "passed over for group billing"}]}
-| {"topic": "dlq.orders.good", "partition": 0, "offset": 1, "timestamp": 1769860800000, "key": null, "value": null, "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "2"}, {"name": "dead-letter-error", "value": "passed over for group billing"}]}
+| {"topic": "dlq.orders.good", "partition": 0, "offset": 0, "timestamp": 1769860800000, "key": null, "value": "b", "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "1"}, {"name": "dead-letter-group", "value": "billing"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "passed over for group billing"}]}
+| {"topic": "dlq.orders.good", "partition": 0, "offset": 1, "timestamp": 1769860800000, "key": null, "value": null, "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "2"}, {"name": "dead-letter-group", "value": "billing"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "passed over for group billing"}]}
+| {"topic": "dlq.orders.good", "partition": 0, "offset": 2, "timestamp": 1769860800000, "key": null, "value": "b", "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "1"}, {"name": "dead-letter-group", "value": "mail"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "passed over for group mail"}]}
+| {"topic": "dlq.orders.good", "partition": 0, "offset": 3, "timestamp": 1769860800000, "key": null, "value": null, "headers": [{"name": "dead-letter-topic", "value": "orders"}, {"name": "dead-letter-partition", "value": "0"}, {"name": "dead-letter-offset", "value": "2"}, {"name": "dead-letter-group", "value": "mail"}, {"name": "dead-letter-timestamp", "value": "1769860800000"}, {"name": "dead-letter-error", "value": "passed over for group mail"}]}
 $ topics describe dlq.orders --json
-| (indented) [{"topic": "dlq.orders", "partitions": [{"partition": 0, "leader": 1, "replicas": [1], "in_sync": [1], "first_offset": 0, "end_offset": 2}], "configs": {"cleanup.policy": "delete", "max.message.bytes": "66536", "retention.bytes": "-1", "retention.ms": "-1"}, "retention": {"cleanup.policy": {"value": "delete", "source": "set for this topic"}, "retention.bytes": {"value": "-1", "source": "set for this topic"}, "retention.ms": {"value": "-1", "source": "set for this topic"}}}]
+| (indented) [{"topic": "dlq.orders", "partitions": [{"partition": 0, "leader": 1, "replicas": [1], "in_sync": [1], "first_offset": 0, "end_offset": 3}], "configs": {"cleanup.policy": "delete", "max.message.bytes": "66536", "retention.bytes": "-1", "retention.ms": "-1", "walrus.dead.letters": "true"}, "retention": {"cleanup.policy": {"value": "delete", "source": "set for this topic"}, "retention.bytes": {"value": "-1", "source": "set for this topic"}, "retention.ms": {"value": "-1", "source": "set for this topic"}}}]
 >>> offsets("billing")
 | audit-0@1 orders-0@4 orders-1@0
 # A letter that was sent back, or is old, is no copy any more.
->>> commit("walrusmq-redrive", **{"dlq.orders": [1]}); commit("mail", orders=[3])
+>>> commit("walrusmq-redrive", **{"dlq.orders": [2]}); commit("mail", orders=[3])
 $ groups skip mail -p 0 -o 3 --wait 0
 ~ bar: reading dlq.orders-0 (1 of 1)
 ~ bar: reading orders-0 (1 of 1)
@@ -188,7 +191,7 @@ $ groups skip mail -p 0 -o 3 --wait 0
 | orders  0          3       null  \xffxxxxxxxxxxxxxxxxxxxx
 | skipped offset 3 of orders-0, and kept it in dlq.orders
 >>> admin.find_offsets("dlq.orders")
-| {TopicPartition(topic='dlq.orders', partition=0): 4}
+| {TopicPartition(topic='dlq.orders', partition=0): 5}
 
 ## Aborted records are skipped on request, and aren't kept
 >>> _ = await transaction("till", ("audit", 0), end="abort"); send("audit", "h"); commit("billing", audit=[1])

@@ -7,7 +7,11 @@
 ...         (own.reject if job.value.decode() in values else own.accept)(job)
 ...     await own.close()
 ...     await asyncio.sleep(1)
->>> import asyncio
+>>> async def waiting():
+...     async with httpx.AsyncClient(trust_env=False) as client:
+...         body = (await client.get("http://{}:{}/metrics/kafka".format(*nodes[1].http_address))).text
+...     return [line for line in body.splitlines() if line.startswith("walrus_dead_letters_waiting")]
+>>> import asyncio, httpx
 
 ## Other groups are named, and nothing is sent without a yes
 >>> reject("billing", ""); reject("mail", "a")
@@ -74,19 +78,8 @@ $ consume orders
 
 ## Letters go back out of turn, each once, and stop waiting
 >>> reject("billing", "ab"); reject("mail", "abc")
-$ doctor
-| warning  there are 5 dead letters waiting in dlq.share.orders
-|          `walrusmq consume dlq.share.orders --json -b 127.0.0.1:19091` shows what failed, and why. Once that is fixed, `walrusmq redrive dlq.share.orders -b 127.0.0.1:19091` sends them back. With --discard, it drops them instead
-| ok       walrusmq x.y.z on Python 3.14.8
-| ok       a broker may open 20,000 files here
-| ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version x.y.z
-| ok       node 1 answers at 127.0.0.1:19091
-| ok       listen of node 1 (127.0.0.1:19091) lets in any user of its machine
-| ok       http.listen of node 1 (127.0.0.1:xxxxx) lets in any user of its machine, to names and metrics, and on its machine to records
-| ok       internal.listen of node 1 (127.0.0.1:19191) lets in any user of its machine, as a node
-| ok       the clock of node 1 agrees with this machine's
-| ok       node 1 has 21.6 GiB free of 23.5 GiB in FOLDER/node-1
+>>> waiting()
+| walrus_dead_letters_waiting{topic="dlq.share.orders"} 5
 $ redrive dlq.share.orders --offset 3 --to orders.mail
 | sent 1 letter to orders.mail
 $ redrive dlq.share.orders --offset 3 --to orders.mail
@@ -101,19 +94,8 @@ $ consume orders.mail
 | b
 | a
 | c
-$ doctor
-| warning  there are 2 dead letters waiting in dlq.share.orders
-|          `walrusmq consume dlq.share.orders --json -b 127.0.0.1:19091` shows what failed, and why. Once that is fixed, `walrusmq redrive dlq.share.orders -b 127.0.0.1:19091` sends them back. With --discard, it drops them instead
-| ok       walrusmq x.y.z on Python 3.14.8
-| ok       a broker may open 20,000 files here
-| ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version x.y.z
-| ok       node 1 answers at 127.0.0.1:19091
-| ok       listen of node 1 (127.0.0.1:19091) lets in any user of its machine
-| ok       http.listen of node 1 (127.0.0.1:xxxxx) lets in any user of its machine, to names and metrics, and on its machine to records
-| ok       internal.listen of node 1 (127.0.0.1:19191) lets in any user of its machine, as a node
-| ok       the clock of node 1 agrees with this machine's
-| ok       node 1 has 21.6 GiB free of 23.5 GiB in FOLDER/node-1
+>>> waiting()
+| walrus_dead_letters_waiting{topic="dlq.share.orders"} 2
 $ redrive dlq.share.orders --offset 1 --discard --dry-run
 | would discard 1 letter
 $ redrive dlq.share.orders --offset 1 --discard
@@ -126,17 +108,8 @@ $ consume orders
 | b
 | c
 | a
-$ doctor
-| ok       walrusmq x.y.z on Python 3.14.8
-| ok       a broker may open 20,000 files here
-| ok       this installation can unpack gzip, lz4, snappy and zstd
-| ok       1 node of version x.y.z
-| ok       node 1 answers at 127.0.0.1:19091
-| ok       listen of node 1 (127.0.0.1:19091) lets in any user of its machine
-| ok       http.listen of node 1 (127.0.0.1:xxxxx) lets in any user of its machine, to names and metrics, and on its machine to records
-| ok       internal.listen of node 1 (127.0.0.1:19191) lets in any user of its machine, as a node
-| ok       the clock of node 1 agrees with this machine's
-| ok       node 1 has 21.6 GiB free of 23.5 GiB in FOLDER/node-1
+>>> waiting()
+| walrus_dead_letters_waiting{topic="dlq.share.orders"} 0
 >>> offsets("walrusmq-redrive")
 | dlq.share.orders-0@5
 >>> commit("walrusmq-redrive", **{"dlq.share.orders": [0]})

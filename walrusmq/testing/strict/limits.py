@@ -4,9 +4,11 @@ from collections.abc import Container, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from walrusmq.broker.forwarding.stale_clients import OWN_SOFTWARE
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.server.handling import when_ready
 from walrusmq.broker.settings.topic_configs import STORED, find_topic_config, inherited_text
+from walrusmq.protocol.dead_letters import HOLDS_DEAD_LETTERS
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.testing.faults.aims import topic_name
@@ -179,6 +181,9 @@ class Limits:
             name = config.name
             if name == "segment.bytes" and _is_below(config.value, MIN_SEGMENT_BYTES):
                 return objection("segment.bytes", why=f"segment.bytes must be at least {MIN_SEGMENT_BYTES}")
+
+            if name == HOLDS_DEAD_LETTERS and context.connection.software == OWN_SOFTWARE:
+                continue  # `process` sets it only on brokers that have it
 
             # A program that copies a topic's described configs has ours too, which it wouldn't on Kafka.
             is_ours = name.startswith(OWN_PREFIX) and find_topic_config(name) is not None
