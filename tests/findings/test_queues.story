@@ -2,11 +2,14 @@
 >>> import asyncio, contextlib, io
 >>> from walrusmq.cli import main
 >>> def without_passed_checks(words):
+...     if words[0] == "doctor":
+...         alter("DescribeLogDirs", usable_bytes=50 << 30, total_bytes=100 << 30)
 ...     with contextlib.redirect_stdout(io.StringIO()) as output:
 ...         code = main(words)
 ...     print(*(line for line in output.getvalue().splitlines(True) if not line.startswith("ok ")), sep="", end="")
 ...     return code
->>> use(without_passed_checks)
+>>> from walrusmq.runtime.system import system
+>>> use(without_passed_checks); patch.setattr(system, "highest_file_limit", lambda: None)
 >>> start(); topic("jobs", 2)
 >>> async def work(group, seconds, answer):
 ...     own = await worker(group, "jobs")

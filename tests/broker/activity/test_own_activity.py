@@ -14,6 +14,7 @@ from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.repair.segment_names import SegmentName
+from walrusmq.broker.shares.outcomes import Outcomes
 from walrusmq.protocol.coverage import ListedShards
 from walrusmq.protocol.errors import NotCoordinator
 from walrusmq.protocol.frames import FileRegion
@@ -279,15 +280,17 @@ async def test_missing_segments_on_their_way_and_records_in_flight_are_reported(
         in_progress={SegmentName(T, 1, 5): transfer(False), SegmentName(T, 1, 6): transfer(True)}
     )
     node.repair = SimpleNamespace(reconciler=SimpleNamespace(is_stuck=is_stuck, problem=problem), transfers=transfers)
-    queues = [SimpleNamespace(group_id="q", topic="t", partition=1, in_flight=count) for count in (0, 7)]
-    node.shares = Part(SimpleNamespace(queues=lambda: queues))
+    queues = [
+        SimpleNamespace(group_id="q", topic="t", partition=1, in_flight=count, first_free_offset=9) for count in (0, 7)
+    ]
+    node.shares = Part(SimpleNamespace(queues=lambda: queues, outcomes=Outcomes()))
 
     report = await report_of(node)
     assert report.repairs == [
         messages.Repair(topic_id=T, partition=1, segment_id=5, source=2, done_bytes=4, size_bytes=9)
     ]
     assert report.repair_problems == (["no room"] if is_stuck and problem else [])
-    assert report.in_flight == [messages.InFlight(group_id="q", topic="t", index=1, records=7)]
+    assert report.in_flight == [messages.InFlight(group_id="q", topic="t", index=1, records=7, first_free_offset=9)]
 
 
 def with_groups(bench, node, *rows, kind="consumer", **facts):

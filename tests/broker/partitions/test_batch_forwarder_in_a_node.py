@@ -271,13 +271,14 @@ async def test_dead_letters_count_as_written_only_once_their_leader_has_stored_t
     await until(lambda: leading(nodes, "dlq.t", 1).led.get("dlq.t", 1))
     await roll(nodes, "dlq.t", 2, partition=1)
     dead_letters = DeadLetters(nodes[0]._parts, nodes[0].led, Counts())
-    source, rules = SimpleNamespace(topic="t", index=1), Rules(1000, 5, 100, dead_letter_topic="dlq.t")
+    source = SimpleNamespace(topic="t", topic_id=bytes(16), index=1, log_start_offset=8, is_gone=False)
+    rules = Rules(1000, 5, 100, dead_letter_topic="dlq.t")
 
     timing_out = AsyncMock(return_value=response_with(TIMED_OUT))
     with patch.object(nodes[0].led.batch_forwarder, "_send_request", timing_out), pytest.raises(RequestTimedOut):
-        await dead_letters.write("g", source, [(7, 1, State.REJECTED)], rules)
+        await dead_letters.write("g", source, [(7, 1, State.REJECTED)], rules, {})
 
-    assert await dead_letters.write("g", source, [(7, 1, State.REJECTED)], rules) == [7]
+    assert await dead_letters.write("g", source, [(7, 1, State.REJECTED)], rules, {}) == [7]
     assert nodes[1].led.get("dlq.t", 1).log_end_offset == 1
 
 

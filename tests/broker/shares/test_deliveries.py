@@ -562,7 +562,7 @@ async def test_an_operator_sees_and_ends_the_locks_of_just_the_queues_that_they_
 
         assert sorted(shares.queues()) == [
             (GROUP, "t", 0, 0, 3, 3, 1, 3),
-            (GROUP, "t", 1, 1, 1, 1, 1, 2),
+            (GROUP, "t", 1, 1, 1, 1, 1, 3),
             ("other", "t", 0, 0, 3, 3, 1, 3),
         ]
         assert (shares.delivery_counts(GROUP, "t", 1), shares.runs("other", "t", 1)) == ({1: 1}, None)
