@@ -233,7 +233,7 @@ def failed_group(dead_letter: Record) -> str | None:
     """The group that has given a record up, if its dead letter says so."""
     kind = find_format(dead_letter)
     if kind == OF_PROCESS:
-        name = latest_header(dead_letter, kind.header("group"))
+        name = latest_header(_before_retries(dead_letter), kind.header("group"))
     elif kind == OF_SHARE_GROUP:
         name = dead_letter.header(kind.header("group"))
     elif kind == OF_CONNECT:
@@ -274,10 +274,19 @@ def job_of(dead_letter: Record) -> Job | None:
 
 
 def _original_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
-    copy = _copy_in(dead_letter, kind)
-    while kind == OF_PROCESS and copy.topic == dead_letter.topic and find_format(copy) == OF_PROCESS:
-        copy = _copy_in(copy, kind)  # each round in a retry topic has added its headers
-    return copy
+    return _copy_in(_before_retries(dead_letter), kind)
+
+
+def _before_retries(dead_letter: Record) -> Record:
+    """A dead letter as it first came into its topic. Each round in a retry topic has added its headers."""
+    own_topic = dead_letter.topic.encode()
+    with contextlib.suppress(Undeliverable):  # `_copy_in` raises it again for the result
+        while find_format(dead_letter) == OF_PROCESS and dead_letter.header(OF_PROCESS.header("topic")) == own_topic:
+            copy = _copy_in(dead_letter, OF_PROCESS)
+            if find_format(copy) != OF_PROCESS:
+                break
+            dead_letter = copy
+    return dead_letter
 
 
 def _copy_in(dead_letter: Record, kind: DeadLetterFormat) -> Record:
