@@ -70,7 +70,10 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcess
 
 @contextmanager
 def share_sessions(nodes: ClusterOfProcesses) -> Iterator[None]:
-    """A share group with a session on the leader of ``invoices``."""
+    """A share group with a session on the leader of ``invoices``, and a topic for dead letters."""
+    with Admin(nodes.bootstrap) as admin:
+        admin.create_topic("dlq.invoices", configs={"walrus.dead.letters": "true"})
+
     with ExitStack() as stack:
         clients = [stack.enter_context(RawClient(node.bootstrap)) for node in nodes.nodes.values()]
         (topic,) = clients[0].ask(MetadataRequest(topics=[MetadataRequestTopic(name="invoices")]), 12).topics
