@@ -5,11 +5,11 @@ import asyncio
 from walrusmq.cli.groups.lags import offsets_of_groups
 from walrusmq.cli.groups.share_groups import SHARE
 from walrusmq.cli.output.explanations import explained
-from walrusmq.cli.parsing.commands import listed, tell
+from walrusmq.cli.parsing.commands import tell
 from walrusmq.client import Admin, ClientError, TopicPartition
 
 MAX_SEARCH_S = 5
-"""Each group costs a request, and the names are only for information."""
+"""Each group costs a request."""
 
 type Readers = dict[str, dict[TopicPartition, int]]
 """Each group's offsets in one topic."""
@@ -21,20 +21,19 @@ class TopicReaders:
     def __init__(self, admin: Admin) -> None:
         self._admin = admin
         self._by_topic: dict[str, Readers] | None = None
+        self.are_unknown = False
+        """Whether the search has failed."""
         self.share_groups: set[str] = set()
         self.stopped_groups: set[str] = set()
-
-    async def tell(self, topic: str) -> None:
-        """Print the groups that have offsets in a topic, as far as the user may see them."""
-        if readers := await self.of(topic):
-            tell(f"Groups with offsets in {topic}: {listed(readers)}.", err=True)
 
     async def of(self, topic: str) -> Readers:
         """The groups that have offsets in a topic. If they can't be found, this says so."""
         if self._by_topic is None:
             self._by_topic = {}
+            self.are_unknown = True
             try:
                 self._by_topic = await asyncio.wait_for(self._find(), MAX_SEARCH_S)
+                self.are_unknown = False
             except ClientError as error:
                 tell(f"The groups that read {topic} can't be named: {explained(error)}", err=True)
             except TimeoutError:
