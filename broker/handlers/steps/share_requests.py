@@ -138,7 +138,8 @@ def _acknowledge(
             raise context.node.led.why_not_led(*key)
         raise InvalidRecordState("the member holds no records of this partition")
     stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
-    queue.acknowledge(session.member_id, acknowledgements, settles(stored))
+    errors = {batch.first_offset: batch.error for batch in batches if batch.error}
+    queue.acknowledge(session.member_id, acknowledgements, settles(stored), errors)
     return stored
 
 

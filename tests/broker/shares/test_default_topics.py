@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.clients.own import read_records
+from support.clients.own import read_records, send_values
 from support.nodes.embedded import Wire, running_node
 from support.waiting import until
 
@@ -126,3 +126,19 @@ async def test_the_brokers_patterns_drop_it_even_if_a_reader_has_created_it(virt
         assert await matches() == {LETTERS}
         await reject_one(node)
         assert await matches() == {"jobs"}
+
+
+@pytest.mark.traceback
+@pytest.mark.parametrize("retries", [0, 4], ids=["rejected", "out of deliveries"])
+async def test_each_letter_of_process_has_its_own_handlers_error(virtual_time, tmp_path, retries):
+    async def refuse(job):
+        raise ValueError(job.value.decode())
+
+    async with running_node(tmp_path, **SMALL) as node:
+        await send_values(node.bootstrap_servers, "jobs", b"a", b"b")
+        async with ShareConsumer(node.bootstrap_servers, "jobs", group="g") as worker:
+            await worker.process(refuse, retries=retries, concurrency=2, idle_timeout_ms=5000)
+
+        letters = await read_records(node.bootstrap_servers, LETTERS)
+        errors = {letter.value: letter.header("__dlq.errors.error") for letter in letters}
+        assert errors == {b"a": b"ValueError: a", b"b": b"ValueError: b"}

@@ -29,7 +29,9 @@ async def own_configs_after_a_failure(address, sources, value=b"bad"):
             await consumer.process(refuse, dead_letter="dlq", until="end")
 
         assert await read_values(address, "dlq") == [value]
-        return {name: each.value for name, each in (await admin.describe_configs("dlq")).items() if not each.is_default}
+        own = {name: each.value for name, each in (await admin.describe_configs("dlq")).items() if not each.is_default}
+        assert own.pop("walrus.dead.letters") == "true"
+        return own
 
 
 @pytest.mark.parametrize(
@@ -76,9 +78,22 @@ async def test_a_refusal_is_logged_and_the_broker_may_still_create_it(tmp_path, 
     assert "can't be created with the configs of its records" in caplog.text
 
 
-async def test_an_existing_topic_stays_as_it_is_with_a_warning_if_it_is_compacted(tmp_path, caplog):
+async def test_an_existing_topic_is_only_marked_with_a_warning_if_it_is_compacted(tmp_path, caplog):
     compacted = {"cleanup.policy": "compact"}
     async with running_node(tmp_path, fsync="never") as node, Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("dlq", configs=compacted)
         assert await own_configs_after_a_failure(node.bootstrap_servers, {"a": {"retention.ms": -1}}) == compacted
     assert "dlq is compacted" in caplog.text
+
+
+async def test_neither_a_retry_topic_nor_one_that_its_owner_has_excepted_is_marked(virtual_time, tmp_path):
+    async with running_node(tmp_path, fsync="never") as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("handled", configs={"walrus.dead.letters": "false"})
+        await send_values(node.bootstrap_servers, "a", b"bad")
+
+        for topics, dead_letter in ((["a"], "handled"), (["a", "retry"], "retry")):
+            async with Consumer(node.bootstrap_servers, *topics) as consumer:
+                await consumer.process(refuse, dead_letter=dead_letter, until="end")
+
+            assert b"bad" in await read_values(node.bootstrap_servers, dead_letter)
+            assert (await admin.describe_configs(dead_letter))["walrus.dead.letters"].value == "false"

@@ -7,14 +7,15 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
-from walrusmq.client.configs import TOPIC, configs_in, describe_request
+from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.consumer.subscription import Subscription
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import ClientError, check, the_one
 from walrusmq.client.failures.new_topic import CLEANUP, RETENTION, create_if_missing
 from walrusmq.client.handlers import described, warn_with_traceback
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.producer.producer import Producer
 from walrusmq.client.records import Record
+from walrusmq.protocol.dead_letters import HOLDS_DEAD_LETTERS
 from walrusmq.runtime.timing import clocks
 from walrusmq.runtime.timing.backoff import doubling_pauses_s
 
@@ -185,7 +186,13 @@ class DeadLetters:
 
             producer = self._producer
             sources = {origin, *self._subscription.topics, *(where.topic for where in self._assigned)} - {self.topic}
-            await create_if_missing(producer._cluster, self.topic, sources, producer._accumulator.timeout_s)
+            await create_if_missing(
+                producer._cluster,
+                self.topic,
+                sources,
+                producer._accumulator.timeout_s,
+                is_final=not self.is_retry_topic(),
+            )
             await self._look_up_configs()
             self._looked_up_at = clocks.steady_s()
 
@@ -193,7 +200,7 @@ class DeadLetters:
         cluster = self._producer._cluster
         try:
             await cluster.topic(self.topic, create=True)
-            response = await cluster.ask(describe_request(TOPIC, self.topic, [RETENTION, CLEANUP]))
+            response = await cluster.ask(describe_request(TOPIC, self.topic, [RETENTION, CLEANUP, HOLDS_DEAD_LETTERS]))
             configs = configs_in(response, f"the settings of {self.topic}")
         except ClientError as error:
             log.info("the retention of %s is unknown: %s", self.topic, error)
@@ -203,6 +210,18 @@ class DeadLetters:
             log.warning("%s is compacted, so it keeps only the last dead letter of each key", self.topic)
         if (config := configs.get(RETENTION)) is not None and config.value is not None:
             self._retention_ms = int(config.value) if int(config.value) >= 0 else math.inf
+        if HOLDS_DEAD_LETTERS in configs and configs[HOLDS_DEAD_LETTERS].is_default and not self.is_retry_topic():
+            await self._have_reported()
+
+    async def _have_reported(self) -> None:
+        """Tell the broker that a topic which somebody else has created holds dead letters."""
+        what = f"setting {HOLDS_DEAD_LETTERS}=true for {self.topic}"
+        try:
+            response = await self._producer._cluster.ask(alter_request(TOPIC, self.topic, {HOLDS_DEAD_LETTERS: "true"}))
+            result = the_one(response.responses, what)
+            check(result.error_code, what, result.error_message)
+        except ClientError as error:
+            log.warning("no alert will report the dead letters in %s: %s", self.topic, error)
 
 
 @asynccontextmanager

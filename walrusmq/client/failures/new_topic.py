@@ -10,6 +10,7 @@ from walrusmq.client.configs import TOPIC, configs_in, describe_request
 from walrusmq.client.errors import BrokerError, ClientError, check, the_one
 from walrusmq.client.network.backoff import RequestBackoff
 from walrusmq.client.network.cluster import Cluster
+from walrusmq.protocol.dead_letters import HOLDS_DEAD_LETTERS
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 
@@ -51,12 +52,17 @@ def _limit_of(value: str) -> float:
     return int(value) if int(value) >= 0 else math.inf
 
 
-async def create_if_missing(cluster: Cluster, topic: str, sources: Collection[str], timeout_s: float) -> None:
-    """Raises a ClientError after the timeout. A refusal is only logged, since the broker may still auto-create it."""
+async def create_if_missing(
+    cluster: Cluster, topic: str, sources: Collection[str], timeout_s: float, *, is_final: bool
+) -> None:
+    """Raises a ClientError after the timeout. A refusal is only logged, since the broker may still auto-create it.
+
+    ``is_final`` says that its records get no further attempts.
+    """
     backoff = RequestBackoff(timeout_s)
     while True:
         try:
-            return await _create_if_missing(cluster, topic, sources)
+            return await _create_if_missing(cluster, topic, sources, is_final=is_final)
         except ClientError as error:
             if error.is_retriable:
                 await backoff.wait(f"creating topic {topic}", error)
@@ -67,7 +73,7 @@ async def create_if_missing(cluster: Cluster, topic: str, sources: Collection[st
             return None
 
 
-async def _create_if_missing(cluster: Cluster, topic: str, sources: Collection[str]) -> None:
+async def _create_if_missing(cluster: Cluster, topic: str, sources: Collection[str], *, is_final: bool) -> None:
     code = (await cluster.refresh([topic])).get(topic)
     if code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return
@@ -75,6 +81,8 @@ async def _create_if_missing(cluster: Cluster, topic: str, sources: Collection[s
     preview = await _ask_to_create(cluster, topic, {}, validate_only=True)
     defaults = USUAL_DEFAULTS | {config.name: config.value for config in preview.configs or () if config.value}
     configs = configs_for([await _describe(cluster, source, topic) for source in sorted(sources)], defaults)
+    if is_final and HOLDS_DEAD_LETTERS in defaults:  # only WalrusMQ has it
+        configs[HOLDS_DEAD_LETTERS] = "true"
     await _ask_to_create(cluster, topic, configs, validate_only=False)
 
 

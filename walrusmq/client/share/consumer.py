@@ -407,7 +407,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
         self._acknowledge(record, AcknowledgeType.PUT_BACK)
 
     def reject(self, record: ShareRecord[K, V]) -> None:
-        """Give the record up. It is dropped, unless the group names a dead-letter topic."""
+        """Give the record up. It becomes a dead letter. Apache Kafka drops it, unless the group names a topic."""
         self._acknowledge(record, AcknowledgeType.REJECT)
 
     def renew(self, record: ShareRecord[K, V]) -> None:

@@ -468,6 +468,7 @@ class Worker(ProcessCall):
             await self._send_letter(self.dead_letters, streak.job, error)
         else:
             warn_with_traceback(log, failure, error)
+            lock.error = described(error)
             is_given_up_early = is_open and not lock.is_last
             answer = AcknowledgeType.REJECT if is_given_up_early else AcknowledgeType.RELEASE
             self._fetcher.links.auto_acknowledge(lock, answer)

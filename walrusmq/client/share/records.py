@@ -77,6 +77,8 @@ class AcquisitionLock:
     """How the record was answered. Renewing its lock isn't an answer."""
     answer: AcknowledgeType | None = None
     """The program's own answer. A blocking consumer sets this at once, and `ack_type` later, in the client's thread."""
+    error: str = ""
+    """Why ``process`` has given the record up. The broker puts that into its dead letter."""
     is_automatic: bool = False
     """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
     is_with_caller: bool = False

@@ -354,7 +354,7 @@ def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.Ack
     ranges: list[share_fetch.AcknowledgementBatch] = []
     before = None
     for lock, ack_type in acknowledgements:
-        if ack_type is before and ranges[-1].last_offset + 1 == lock.offset:
+        if ack_type is before and not lock.error and ranges[-1].last_offset + 1 == lock.offset:
             ranges[-1].last_offset = lock.offset
         else:
             is_put_back = ack_type is AcknowledgeType.PUT_BACK
@@ -362,7 +362,11 @@ def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.Ack
             kinds = [int(AcknowledgeType.RELEASE if is_put_back else ack_type)]
             ranges.append(
                 share_fetch.AcknowledgementBatch(
-                    first_offset=lock.offset, last_offset=lock.offset, acknowledge_types=kinds, is_put_back=is_put_back
+                    first_offset=lock.offset,
+                    last_offset=lock.offset,
+                    acknowledge_types=kinds,
+                    is_put_back=is_put_back,
+                    error=lock.error,
                 )
             )
     return ranges
