@@ -10,7 +10,6 @@ from one to the other, and a refusal that neither has seen.
 
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, MAX_SEQUENCE, parse_header
 
@@ -37,11 +36,11 @@ class _Refusal(NamedTuple):
     code: ErrorCode
 
 
-type RefusedBatches = dict[tuple[TopicKey, int], _Refusal]
+type RefusedBatches = dict[tuple[str | bytes, int], _Refusal]
 """A connection's partitions whose latest batch was refused. Each topic is named as in the request."""
 
 
-def note_refusal(refused: RefusedBatches, topic: TopicKey, index: int, batch: memoryview | None, code: int) -> None:
+def note_refusal(refused: RefusedBatches, topic: str | bytes, index: int, batch: memoryview | None, code: int) -> None:
     """Remember an error, if it is for an idempotent batch that will come again."""
     if code not in RESENT or batch is None or len(batch) < HEADER_BYTES or len(topic) > MAX_NAME_LENGTH:
         return
@@ -54,7 +53,7 @@ def note_refusal(refused: RefusedBatches, topic: TopicKey, index: int, batch: me
             del refused[next(iter(refused))]
 
 
-def error_behind(refused: RefusedBatches, topic: TopicKey, index: int, batch: memoryview | None) -> ErrorCode | None:
+def error_behind(refused: RefusedBatches, topic: str | bytes, index: int, batch: memoryview | None) -> ErrorCode | None:
     """The error of the batch before this one, if that was refused. Any other batch, such as a retry, ends the run."""
     refusal = refused.pop((topic, index), None)
     if refusal is None or batch is None or len(batch) < HEADER_BYTES:

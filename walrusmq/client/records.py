@@ -1,9 +1,9 @@
 """Records as users see them."""
 
-import datetime
+import datetime as dt
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from walrusmq.protocol.records.batch import Headers
 
@@ -11,6 +11,7 @@ RECORD_OBJECTS_BYTES = 250
 HEADER_OBJECTS_BYTES = 130
 """Roughly what Python needs for a record and for each of its headers, beside their bytes."""
 
+type IsolationLevel = Literal["read_committed", "read_uncommitted"]
 type HeadersLike = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
 """The headers that a producer accepts. Pairs may repeat a name, and keep their order."""
 
@@ -43,9 +44,9 @@ class Record[K = bytes, V = bytes](NamedTuple):
     headers: Headers = ()
 
     @property
-    def datetime(self) -> datetime.datetime:
+    def datetime(self) -> dt.datetime:
         """The timestamp, in UTC."""
-        return datetime.datetime.fromtimestamp(self.timestamp / 1000, datetime.UTC)
+        return dt.datetime.fromtimestamp(self.timestamp / 1000, dt.UTC)
 
     def header(self, name: str) -> bytes | None:
         """The value of the last header with this name. None if there is none, or if it has no value."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from walrusmq import client
 from walrusmq.certificates import Certificates
-from walrusmq.client.records import HeadersLike, Record, encode_headers
+from walrusmq.client.records import HeadersLike, IsolationLevel, Record, encode_headers
 from walrusmq.testing.at_least_once.block import AtLeastOnce
 from walrusmq.testing.crashes.crash_test import CrashTest
 from walrusmq.testing.crashes.options import REGISTRY_VARIABLE, Options, checked_command
@@ -28,7 +28,6 @@ from walrusmq.testing.values import Schema, encode_for_send, load_serializer
 from walrusmq.testing.waits import HOLD_S, Waits, advising
 
 if TYPE_CHECKING:
-    from walrusmq.client.consumer.isolation import IsolationLevel
     from walrusmq.testing.nodes.local_controls import LocalControls
 
 __tracebackhide__ = True

@@ -8,9 +8,8 @@ from typing import Any
 from walrusmq.client import Admin, ConnectError, Consumer
 from walrusmq.client.admin import listings
 from walrusmq.client.admin.offset_queries import find_gaps
-from walrusmq.client.consumer.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.records import Record
+from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.testing.nodes.broker_thread import BrokerThread
 from walrusmq.testing.polling import POLL_S

@@ -13,7 +13,7 @@ from walrusmq.findings import wording
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from walrusmq.client.consumer.isolation import IsolationLevel
+    from walrusmq.client.records import IsolationLevel
 
 
 class Start(NamedTuple):

@@ -292,6 +292,8 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
         """Prints the clients' warnings, unless the command sets up a log of its own."""
 
         def emit(self, record: logging.LogRecord) -> None:
+            if record.name == "walrusmq.client.advice":  # it tells a program which calls to make
+                return
             with suppress(OSError):  # nobody reads standard error
                 tell(f"{path}: {record.getMessage()}", err=True)
                 if record.exc_info:

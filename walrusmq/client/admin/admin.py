@@ -29,7 +29,7 @@ from walrusmq.client.admin.descriptions import (
 )
 from walrusmq.client.admin.replication_factor import PASSING, ask_for_replicas, factor_of, factor_requests
 from walrusmq.client.configs import GROUP, TOPIC, alter_request, configs_in, describe_request
-from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, the_one
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic, is_legal_topic_name
 from walrusmq.client.network.cluster import Cluster, bounded
@@ -40,6 +40,7 @@ from walrusmq.client.offsets.counting import Spans
 from walrusmq.client.offsets.lookups import Moment, find_offsets, find_segments, timestamp_of
 from walrusmq.client.offsets.lookups import Segment as Segment
 from walrusmq.client.producer.transaction_requests import TransactionRequests
+from walrusmq.client.records import IsolationLevel
 from walrusmq.protocol.error_codes import RETRIABLE_CODES, ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic

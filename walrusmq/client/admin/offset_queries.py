@@ -4,11 +4,12 @@ import math
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.network.cluster import bounded
 from walrusmq.client.offsets import counting, lookups
 from walrusmq.client.offsets.gaps import Gaps
+from walrusmq.client.records import IsolationLevel
 
 COMMITTED = isolation_of("read_committed")
 GROUPS_PER_LIMIT = 16

@@ -20,7 +20,7 @@ from walrusmq.client.consumer.group.callbacks import Listener, Listeners
 from walrusmq.client.consumer.group.classic_protocol import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
 from walrusmq.client.consumer.group.consumer_protocol import CONSUMER, choose_protocol
 from walrusmq.client.consumer.group.membership import Group, GroupSettings
-from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.positions import USER, Position
 from walrusmq.client.consumer.preferred_replicas import check_rack
@@ -45,7 +45,7 @@ from walrusmq.client.offsets.committed import fetch_committed
 from walrusmq.client.offsets.counting import count_records
 from walrusmq.client.offsets.lookups import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.process_calls import ProcessCalls
-from walrusmq.client.records import Record
+from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.client.tracing import Tracer, for_client
 
 log = logging.getLogger("walrusmq.client")
@@ -91,7 +91,8 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
         isolation_level: With ``"read_committed"``, a transaction's records arrive only once it has committed.
             ``"read_uncommitted"`` also returns the records of open and aborted transactions.
         enable_auto_commit: Whether to commit handled records periodically, when a partition moves to another member,
-            and on close. If False, only `commit` and transactions commit.
+            and on close. If False, only `commit` and transactions commit records. A group with ``"latest"`` always
+            commits where it begins.
         auto_commit_interval_ms: The time between periodic commits.
         commit_metadata: A text that `commit` and the automatic commits store with each offset.
         assignors: The strategies that divide the partitions among the members, in order of preference:
@@ -290,7 +291,7 @@ class Consumer[K = bytes, V = bytes](AsyncioOnly):
 
         for position in reader.fetcher.positions.values():
             if (position.hand or position.claims) and position.committable != position.next_offset:
-                log.warning(
+                log.getChild("advice").warning(
                     "group %s will get %s from offset %s again: if that was handled, call commit() before you leave"
                     " the loop or close the consumer, or end the loop with stop_processing()",
                     *(self._group_id, position, position.committable),

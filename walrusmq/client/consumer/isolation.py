@@ -1,14 +1,12 @@
 """Which batches a consumer skips: transaction markers, and the records of aborted transactions (KIP-98). No I/O."""
 
 from collections.abc import Iterable
-from typing import Literal
 
 from walrusmq.protocol.messages.fetch import AbortedTransaction
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM
 
-type IsolationLevel = Literal["read_committed", "read_uncommitted"]
 READ_UNCOMMITTED = 0
 READ_COMMITTED = 1
 LEVELS = {"read_committed": READ_COMMITTED, "read_uncommitted": READ_UNCOMMITTED}

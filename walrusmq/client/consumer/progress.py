@@ -126,7 +126,7 @@ class HandedRecords:
 
         if self._last_repeat != (position.where, offset):  # a program may retry one record for hours
             self._last_repeat = position.where, offset
-            log.warning(
+            log.getChild("advice").warning(
                 "reading %s from offset %d again, since that record was left unfinished: if it was handled,"
                 " call commit() before you leave a loop or begin another",
                 *(position, offset),

@@ -10,7 +10,7 @@ import logging
 import math
 import sys
 from bisect import bisect_left
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Container, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Mapping
 from functools import partial
 from operator import attrgetter
 
@@ -445,21 +445,18 @@ class Reader:
         self,
         offsets: Mapping[TopicPartition, int | None],
         topic_ids: Mapping[str, bytes],
-        begun_topics: Container[str] = (),
     ) -> list[Position]:
         """Start reading partitions at these offsets. ``topic_ids`` identifies the topics that the offsets belong to.
 
         Without an offset, ``auto_offset_reset`` decides. However, a partition that was created after the subscription
         is read from its start even with "latest". Otherwise the records from before the consumer noticed it would be
-        skipped. So is one of the ``begun_topics``, which may have been created while the group wasn't running.
+        skipped.
         """
         added = []
         for where, offset in offsets.items():
             first_id, first_count = self._first_seen.get(where.topic, (NO_TOPIC_ID, 0))
             is_new = where.partition >= first_count or first_id not in (topic_ids[where.topic], NO_TOPIC_ID)
-            start_at = (
-                EARLIEST if self.begins_at_end and (is_new or where.topic in begun_topics) else self._first_timestamp
-            )
+            start_at = EARLIEST if self.begins_at_end and is_new else self._first_timestamp
             added.append(Position(where, topic_ids[where.topic], offset, start_at))
             self.fetcher.add(added[-1])
         return added

@@ -12,7 +12,7 @@ from typing import Any, Literal, Self
 from walrusmq.client.admin.share_groups import find_positions
 from walrusmq.client.consumer.dead_letters import open_dead_letters
 from walrusmq.client.consumer.deserializers import MAX_BATCH_S, Deserializers
-from walrusmq.client.consumer.isolation import IsolationLevel, isolation_of
+from walrusmq.client.consumer.isolation import isolation_of
 from walrusmq.client.consumer.loops import Loop, SharedIterator, Source
 from walrusmq.client.consumer.subscription import Subscription
 from walrusmq.client.enqueued import Enqueued, notes_reader
@@ -37,7 +37,7 @@ from walrusmq.client.network.cluster import Cluster, bounded
 from walrusmq.client.network.errands import watched
 from walrusmq.client.network.login import TokenProvider
 from walrusmq.client.process_calls import ProcessCalls
-from walrusmq.client.records import Record
+from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.client.share.fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share.group_configs import ShareConfigs
 from walrusmq.client.share.member import ShareMember
@@ -480,7 +480,7 @@ class ShareConsumer[K = bytes, V = bytes](AsyncioOnly):
             )
             for lock, ack_type in acknowledgements
         ]
-        log.warning("share group %s: %s", self._group, NotAcknowledged(failures, len(failures)))
+        log.getChild("advice").warning("share group %s: %s", self._group, NotAcknowledged(failures, len(failures)))
         failures = [
             failure
             for failure, (lock, ack_type) in zip(failures, acknowledgements, strict=True)

@@ -170,7 +170,7 @@ class ShareFetcher:
 
     def _warn_of_late_start(self, missing: Set[Assigned]) -> None:
         names = sorted(str(where) for assigned, where in self._member.partitions().items() if assigned in missing)
-        log.warning(
+        log.getChild("advice").warning(
             "share group %s may miss what is sent to %s until a leader answers. "
             'To get all records, pass auto_offset_reset="earliest"',
             self._member.group,

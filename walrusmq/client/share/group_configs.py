@@ -72,13 +72,13 @@ class ShareConfigs:
             self.begins_at_start = all(RESET in configs and configs[RESET].value == "earliest" for configs in known)
 
         if self._reset is None and is_default(RESET, "latest") and await self._is_new():
-            log.warning(
+            log.getChild("advice").warning(
                 "share group %s skips the jobs that are waiting, as is this broker's default: pass auto_offset_reset="
                 '"earliest" to a new group to get them, or "latest" to end this warning',
                 self._group,
             )
         if self._isolation is None and is_default(ISOLATION, "read_uncommitted"):
-            log.warning(
+            log.getChild("advice").warning(
                 "share group %s gets the jobs of aborted transactions, as is this broker's default: pass"
                 ' isolation_level="read_committed" to hide them, or "read_uncommitted" to end this warning',
                 self._group,

@@ -5,9 +5,8 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from walrusmq.broker.groups.share.share_state import ShareState
-from walrusmq.client.consumer.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.records import Record
+from walrusmq.client.records import IsolationLevel, Record
 from walrusmq.testing.at_least_once.offset_lookups import Lookup
 from walrusmq.testing.faults import injection
 from walrusmq.testing.results import Group
