@@ -180,6 +180,23 @@ def test_a_worker_that_is_stopped_amid_its_jobs_prints_no_advice_for_programs(br
         assert process.stderr.read() == b""
 
 
+@linux_only
+@pytest.mark.parametrize("flag", ["--group", "--share-group"])
+def test_the_job_that_ctrl_c_cuts_short_comes_again(broker, flag) -> None:
+    with running(broker, "consume", "few", flag, f"cut{flag}", "--follow") as process:
+        *_, cut_short = (process.stdout.readline() for _ in range(3))
+        wait_for_output(process)
+        time.sleep(JOB_S * 3)
+        process.send_signal(signal.SIGSTOP)  # so both ends of the pipe get the signal at one moment
+        process.send_signal(signal.SIGINT)
+        process.stdout.close()
+        process.send_signal(signal.SIGCONT)
+        assert process.wait(PROCESS_PATIENCE_S) == 0
+
+    with running(broker, "consume", "few", flag, f"cut{flag}") as process:
+        assert cut_short in process.communicate(timeout=PROCESS_PATIENCE_S)[0]
+
+
 def test_a_topic_that_is_deleted_halfway_is_no_success(broker: Broker) -> None:
     for _ in range(8):  # more than a consumer fetches ahead
         broker.send("doomed", b"x" * 900_000)

@@ -59,7 +59,7 @@ $ groups list
 >>> await open_one.send_offsets_to_transaction({TopicPartition("a", 0): 1}, "in-transaction")
 >>> sleep(10)
 $ groups delete --idle 1m -y
-! There is no such group to delete.
+! There is no such group to delete. --idle spares share groups.
 $ groups delete --idle 5s -n
 | would delete job-*
 | would delete job-1

@@ -63,6 +63,7 @@ $ consume orders
 $ redrive dlq.share.orders --group mail --to orders.mail
 | sent 2 letters to orders.mail
 $ redrive dlq.share.orders --group mail --to orders.mail
+! The letters that wait are those of billing.
 | sent no letters
 $ consume orders.mail --format '{key} {value} {headers}'
 | k a own=1

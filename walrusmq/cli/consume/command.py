@@ -320,11 +320,15 @@ async def _consume_partitions(options: ConsumeOptions, bootstrap: Servers, line:
             await _warn_if_resuming(admin, group, options.topics)
 
         wanted = await _make_filter(options, bootstrap, line) if options.is_filtered else None
+        reading = None
         try:
             async with printer.consuming(bootstrap, *subscribed, **_consumer_settings(options)) as consumer:
                 reading = ConsumeRun(consumer, printer, partitions, options)
                 await reading.run(options.most, wanted)
         except BrokenPipeError:
+            if reading is not None and reading.is_stopped:  # Ctrl-C has ended the reader too
+                tell(f"The pipe's reader has stopped too, so group {group} gets its latest records again.", err=True)
+                return 0
             if group is not None and printer.output.written_bytes:
                 report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
             raise
@@ -546,6 +550,8 @@ class ConsumeRun:
 
     def __init__(self, consumer: Consumer, printer: Printer, partitions: Partitions, options: ConsumeOptions) -> None:
         self._consumer = consumer
+        self.is_stopped = False
+        """Whether a signal has ended the following."""
         self._printer = printer
         self._partitions = partitions
         self._follows = options.follow
@@ -591,6 +597,7 @@ class ConsumeRun:
                 raise
             if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
                 current.uncancel()
+            self.is_stopped = True
             return
 
         await self._printer.finish()

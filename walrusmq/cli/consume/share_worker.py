@@ -14,6 +14,7 @@ from walrusmq.cli.consume.record_output import LEAVING_READER_S, Output
 from walrusmq.cli.parsing.commands import Failed, report, tell
 from walrusmq.cli.records.record_schemas import DecodingLine
 from walrusmq.cli.topics.command import existing
+from walrusmq.client.errors import ClientError
 from walrusmq.client.network.servers import Servers
 from walrusmq.runtime.text.plurals import counted
 from walrusmq.runtime.text.shell_commands import command
@@ -97,7 +98,7 @@ async def _report_backlog(bootstrap: Servers, topics: Sequence[str], group: str)
 
 
 class Worker:
-    """Prints a few records at a time. It accepts each once the output's reader has its line, and renews the others."""
+    """Prints a few records at a time. It accepts each once the output's reader has read on, and renews the others."""
 
     def __init__(self, consumer: ShareConsumer, line: Line, group: str) -> None:
         self._group = group
@@ -112,6 +113,8 @@ class Worker:
         """Whether the reader must stay after a line, to show that it hasn't just dropped it."""
         self._unread: deque[tuple[ShareRecord, float]] = deque()
         """Each with the output position at which its line ends."""
+        self._in_hand: list[ShareRecord] = []
+        """The lines that were read last. The reader may die amid their jobs, as on Ctrl-C."""
         self._accepting: deque[asyncio.Task[None]] = deque()
         """One task for the lines of each look. The group's limit on record locks bounds their number."""
         self._unanswered: dict[int, list[ShareRecord]] = {}
@@ -120,28 +123,42 @@ class Worker:
         """Print up to ``most`` records, and don't acquire more than that."""
         self._needs_reader = most is None and self.output.is_pipe
         left = most
+        is_stopped = False
         try:
             while left != 0:
                 size = min(left or MAX_RECORDS, MAX_RECORDS, self._pace.lines if self.output.is_pipe else MAX_RECORDS)
-                records = await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
-                if records is None:
+                if (records := await self._fetch(size, idle_timeout_ms)) is None:
                     self.has_timed_out = True
-                    return
+                    break
 
                 await self._hand_over(records, follows=idle_timeout_ms is None)
                 left = None if left is None else left - len(records)
+            self._accept_in_hand()
         except asyncio.CancelledError:
-            self._accept_read_lines()
+            is_stopped = True
+            self._note_read_lines()
+            self._accept_in_hand()
+            raise
+        except Failed, ClientError:
+            self._accept_in_hand()
             raise
         finally:
             outcomes = await asyncio.gather(*self._accepting, return_exceptions=True)
-            for record in chain(*self._unanswered.values(), (record for record, _ in self._unread)):
+            for record in chain(*self._unanswered.values(), self._in_hand, (record for record, _ in self._unread)):
                 if record.is_held:
                     self._consumer.put_back(record)
 
             for outcome in outcomes:
-                if outcome is not None:
+                if outcome is not None and not (is_stopped and isinstance(outcome, BrokenPipeError)):
                     raise outcome
+
+    async def _fetch(self, size: int, idle_timeout_ms: int | None) -> list[ShareRecord] | None:
+        """If no further line comes, nothing can show that the reader has finished. Its lines are then accepted."""
+        timer = asyncio.get_running_loop().call_later(RENEW_S, self._accept_in_hand)
+        try:
+            return await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
+        finally:
+            timer.cancel()
 
     async def _hand_over(self, records: list[ShareRecord], *, follows: bool) -> None:
         """Print records, and keep them locked until the reader has all their lines."""
@@ -150,15 +167,17 @@ class Worker:
         printing = asyncio.create_task(self._print(records, follows=follows))
         try:
             while (await asyncio.wait([printing], timeout=RENEW_S))[1]:
-                self._accept_read_lines()
-                for record, _ in self._unread:
+                self._note_read_lines()
+                for record in chain(self._in_hand, (record for record, _ in self._unread)):
                     self._consumer.renew(record)
         finally:
             printing.cancel()
 
         printing.result()
         self._pace.note(len(records), clocks.steady_s() - began_s)
-        self._accept_read_lines()
+        self._note_read_lines()
+        if not self._needs_reader:
+            self._accept_in_hand()
         while self._accepting and self._accepting[0].done():
             self._accepting.popleft().result()
 
@@ -175,13 +194,19 @@ class Worker:
         await self.output.write(b"".join(lines))
         await self.output.drain(self._group, follows=follows)
 
-    def _accept_read_lines(self) -> None:
+    def _note_read_lines(self) -> None:
         consumed_bytes = self.output.consumed_bytes()
         records = []
         while self._unread and self._unread[0][1] <= consumed_bytes:
             records.append(self._unread.popleft()[0])
 
         if records:
+            self._accept_in_hand()
+            self._in_hand = records
+
+    def _accept_in_hand(self) -> None:
+        if records := self._in_hand:
+            self._in_hand = []
             self._unanswered[id(records)] = records
             self._accepting.append(asyncio.create_task(self._accept(records)))
 

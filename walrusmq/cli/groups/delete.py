@@ -13,6 +13,7 @@ from walrusmq.cli.parsing.doubts import yes_option
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.network.servers import Servers
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.offset_commit import GET_CURSOR, REDRIVE_CURSOR
 from walrusmq.runtime.text.plurals import counted
 
 if TYPE_CHECKING:
@@ -29,7 +30,9 @@ class Choice(NamedTuple):
     idle_ms: int | None
 
     def matches(self, name: str) -> bool:
-        """Whether a group's name qualifies."""
+        """Whether a group's name qualifies. Without their positions, `get` and `redrive` would repeat records."""
+        if self.idle_ms is None and name in (GET_CURSOR, REDRIVE_CURSOR):
+            return False
         return not self.patterns or any(fnmatchcase(name, pattern) for pattern in self.patterns)
 
 
@@ -61,7 +64,7 @@ def _duration_ms(_: click.Context, __: click.Parameter, text: str | None) -> int
     "idle_ms",
     callback=_duration_ms,
     metavar="DURATION",
-    help="Choose the groups that have had no member and no commit for this long, such as 30d.",
+    help="Choose the groups that have had no member and no commit for this long, such as 30d. It spares share groups.",
 )
 @click.option("-n", "--dry-run", is_flag=True, help="Only show which groups would be deleted.")
 @yes_option("Don't ask for confirmation.")
@@ -110,7 +113,8 @@ async def _delete_chosen(admin: Admin, choice: Choice, *, dry_run: bool, yes: bo
     if running and choice.idle_ms is None:
         tell(f"Groups with members stay: {listed(running)}.", err=True)
     if not names:
-        tell("There is no such group to delete.", err=True)
+        spared = "" if choice.idle_ms is None else " --idle spares share groups."
+        tell(f"There is no such group to delete.{spared}", err=True)
         return
 
     still_chosen = set(names)

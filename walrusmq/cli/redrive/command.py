@@ -9,7 +9,7 @@ from walrusmq.cli.connecting.bootstrap import destructive_bootstrap_option
 from walrusmq.cli.consume.command import UNREACHABLE_TIMEOUT_MS
 from walrusmq.cli.groups.topic_readers import TopicReaders
 from walrusmq.cli.output.progress import BAR
-from walrusmq.cli.parsing.commands import Failed, command, json_option, rare_option, show_result, tell
+from walrusmq.cli.parsing.commands import Failed, command, json_option, listed, rare_option, show_result, tell
 from walrusmq.cli.parsing.doubts import Doubts, yes_option
 from walrusmq.cli.redrive.dead_letters import CODEC, Origins
 from walrusmq.cli.redrive.other_groups import OtherGroups
@@ -157,6 +157,8 @@ def _show_outcome(run: Redrive, topic: str, *, dry_run: bool, discards: bool, as
         tell(f"{topic} is a retry topic. Left out {left_out} that process retries itself (see --all-copies).", err=True)
     if run.repeated:
         tell(f"Left out {counted(run.repeated, 'letter')} whose record another letter has brought back.", err=True)
+    if run.waiting_groups and not (run.sent or run.skipped):
+        tell(f"The letters that wait are those of {listed(sorted(run.waiting_groups))}.", err=True)
 
     BAR.hide()
     result = {

@@ -29,6 +29,8 @@ MAX_REPORTS = 20
 """The output names at most this many undeliverable dead letters."""
 REFUSED_FOR_GOOD = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD)
 
+MAX_NAMED_GROUPS = 10
+
 
 class Rules(NamedTuple):
     """What a run does with the dead letters that it takes."""
@@ -66,6 +68,8 @@ class Redrive:
         self.sent: Counter[str] = Counter()
         self.skipped = 0
         self.retried = 0
+        self.waiting_groups: set[str] = set()
+        """Some of the groups whose letters this run leaves waiting."""
         self.repeated = 0
         self.stopped_at: dict[TopicPartition, int] = {}
 
@@ -171,6 +175,8 @@ class Redrive:
                 progress.advance(record)
             elif not progress.is_due(record):
                 progress.leave()
+                if len(self.waiting_groups) < MAX_NAMED_GROUPS and (group := failed_group(record)) is not None:
+                    self.waiting_groups.add(group)
             else:
                 is_retried = self._is_retried(record)
                 self.retried += is_retried
